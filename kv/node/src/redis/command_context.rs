@@ -4,6 +4,10 @@
 //!
 //! Each port has a base context, from which the client state derives one for each command or burst.
 //! [`keys`] has the calls that read and write, and [`refusal`] turns a failure into a Redis error.
+//!
+//! A *step* here is any one wait of a command, for another server or for memory. An *in-doubt
+//! write* is one whose outcome is unknown. The connection's later writes wait for it, to keep their
+//! order.
 
 mod keys;
 mod kind;
@@ -157,16 +161,16 @@ impl CommandContext {
         }
     }
 
-    /// Lets the command's time count from `until`, because its client gets withheld replies until
-    /// then. `None` removes that extension.
+    /// Lets the command's time count from `until`, because withheld replies keep its client from
+    /// giving up until then. `None` removes that extension.
     pub(super) fn keep_waiting(&mut self, until: Option<Instant>) {
         if let CommandTime::OfConnection { kept_waiting, .. } = &mut self.caller.time {
             *kept_waiting = until;
         }
     }
 
-    /// Derives the context for a new attempt of this command. Its timeout starts now, and is at
-    /// least `time`.
+    /// Derives the context for a new attempt of this command. Its timeout starts now, and is the
+    /// usual one or `time`, whichever is longer. So `Duration::ZERO` selects the usual one.
     pub(super) fn with_new_timeout(&self, time: Duration) -> CommandContext {
         self.for_connection(
             &Timeouts::new(time.max(self.timeout())),
@@ -190,7 +194,8 @@ impl CommandContext {
         context
     }
 
-    /// Like [`CommandContext::as_proxy`], for a part of this command that shares its time.
+    /// Derives a context that reaches any group, for a part of this command that shares its time.
+    /// It does not wait for the connection's in-doubt writes.
     pub(super) fn as_proxy_same_deadline(&self) -> CommandContext {
         let mut context = self.as_proxy();
         context.caller.time = self.caller.time.clone();
@@ -207,7 +212,7 @@ impl CommandContext {
         self.port.engine.cluster()
     }
 
-    /// The server's users.
+    /// The guard, which knows the users, and judges logins and rights.
     pub(super) fn guard(&self) -> &Guard {
         &self.port.service.guard
     }
@@ -245,12 +250,14 @@ impl CommandContext {
         world::clock::timeout(deadline.left(), work)
             .await
             .map_err(|_| {
+                // Makes the later commands of the pipeline fail fast.
                 deadline.ran_out();
                 self.unavailable("a group has not answered in time")
             })
     }
 
-    /// Sends a request to the feeds of its shards, and gathers their replies.
+    /// Sends a request to the feeds of its shards (their queues of events or messages), and gathers
+    /// their replies.
     pub(super) async fn ask_feeds(&self, request: FeedRequest) -> Result<Vec<FeedReply>, Reply> {
         self.or_refusal(self.engine().ask_feeds(request).await)
     }
@@ -280,6 +287,7 @@ impl CommandContext {
     /// The shards that this server's group serves, receives or hands over. If the controllers
     /// answer soon, also those whose move here has to wait for another move.
     pub(super) async fn present_shards(&self) -> Result<Vec<ShardId>, Reply> {
+        // `None` asks for the newest configuration.
         let newest = self
             .port
             .engine
@@ -329,8 +337,8 @@ impl CommandContext {
         }
     }
 
-    /// Refuses a write of several steps in advance if the shard is read-only, because it follows a
-    /// Redis server.
+    /// Refuses a write of several log entries in advance if the shard is read-only, because it
+    /// follows a Redis server.
     pub(super) async fn check_writable(&self, shard: ShardId) -> Result<(), Reply> {
         if self.level() < GUARDED_FOLLOWING {
             return Ok(());
@@ -344,7 +352,7 @@ impl CommandContext {
         }
     }
 
-    /// Whether any database refuses writes at its limit.
+    /// Whether any database refuses writes at its `maxmemory` limit.
     pub(super) fn has_binding_limits(&self) -> bool {
         self.port.service.shared.limits().refuse()
     }
@@ -362,6 +370,7 @@ impl CommandContext {
     pub(super) fn reply(outcome: Outcome) -> Reply {
         match outcome {
             Outcome::Reply(reply) => reply,
+            // This error is worded alike on both ports, so the kind does not matter.
             Outcome::TooLarge(reason) => refusal::reply(Failure::Invalid(reason), Kind::Proxy),
             Outcome::Forgotten => Reply::error(
                 "the command was carried out, and its reply is lost: it was longer than 64 KiB",
@@ -395,7 +404,7 @@ impl CommandContext {
         MAX_STRING.min(self.capacity().bytes - MAX_KEY)
     }
 
-    /// The memory of the server.
+    /// The memory budget of the server, in which a [`Charge`] is one reservation.
     pub(super) fn account(&self) -> &Account {
         self.port.service.usage.account()
     }
@@ -405,9 +414,9 @@ impl CommandContext {
         self.port.service.usage.gate()
     }
 
-    /// Waits for the memory of a reply that is being collected, and has `bytes` so far. It takes
-    /// twice that, first as values and then encoded. Half of the command's time is kept for the
-    /// work.
+    /// Waits for the memory of a *listing*: a reply, such as that of `KEYS`, that is being
+    /// collected and has `bytes` so far. It takes twice that, first as values and then encoded.
+    /// Half of the command's time is kept for the work.
     pub(super) async fn hold_listing(
         &self,
         memory: &mut Charge,

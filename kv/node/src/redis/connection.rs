@@ -14,9 +14,14 @@
 //! small where replies are large. When the backlog is full, every command that has not begun gets
 //! an error.
 //!
-//! The requests after a blocked command are read into the backlog too, because the end of the
-//! stream comes after them. The command may block forever, so the [`timers`] end its wait if others
-//! need that memory.
+//! The requests after a blocked command, such as a waiting `BLPOP`, are read into the backlog too,
+//! because a hang-up shows only after them, as the end of the TCP stream. The command may block
+//! forever, so the [`timers`] end its wait if others need that memory.
+//!
+//! All connections share the server's memory budget, the *account*, in which a *charge* is one
+//! reservation. A connection may hold [`FLOOR`](world::net::FLOOR) bytes without a charge.
+//! `try_hold` asks for a new total, and never waits. `poll_hold` waits for further bytes besides
+//! those that are held.
 
 mod begin;
 mod burst;
@@ -81,6 +86,7 @@ async fn accept_and_serve(
     running: Running,
     is_large: Arc<AtomicBool>,
 ) {
+    // A connection that has waited in the kernel's queue during a stall counts as older than it.
     let stalls = port.shared.stalls.long_before_accept();
     let accepted = tokio::select! {
         biased;
@@ -95,6 +101,8 @@ async fn accept_and_serve(
         let client = ClientState::new(port.clone(), connection.peer, local);
         let killed = client.killed();
         let mut task = ConnectionTask::new(&port, client, &mut connection, stalls);
+        // `seldom` polls a future only when that has woken the task. `uninterrupted` turns off
+        // Tokio's forced yields, because the task yields by itself after each turn.
         tokio::select! {
             biased;
             () = seldom(killed.notified()) => {}
@@ -166,6 +174,9 @@ type LongReply = (Output, Option<Box<Charge>>);
 ///  (4) The backlog overflows, or an open transaction gets no more memory.
 ///  (5) QUIT, a protocol error, the end of the stream, or the user is logged out.
 /// ```
+///
+/// In a *long stall*, the server's whole process has [stood still](crate::redis::stalls) for so
+/// long that clients may have given up.
 ///
 /// (4) and (5) also apply to a leaving connection. In any state, the connection ends at once on an
 /// I/O error, on `CLIENT KILL`, or if its client has given up, is too slow or is idle too long.
@@ -361,10 +372,11 @@ impl<'a> ConnectionTask<'a> {
             // A write makes room in the outbox, for which replies and requests may be waiting.
             let mut again = self.write(cx)? && !self.is_at_rest();
             let quick_until = self.quick_until();
-            // The fast path for most turns: the task only waits for a young burst or for the next
-            // request, so none of the checks below is needed.
+            // The fast path for most turns: the task only waits for a burst that has just begun, or
+            // for the next request, so none of the checks below is needed.
             if !again && self.turn > 0 && self.has_nothing_to_check(quick_until.is_some(), cx) {
                 quick_until.inspect(|until| self.timers.wake_by(*until, cx));
+                // No reply is about to be made, so no further bytes are reserved.
                 self.settle_memory(0);
                 return Poll::Pending;
             }
@@ -386,6 +398,7 @@ impl<'a> ConnectionTask<'a> {
                 Verdict::Continue => {}
                 Verdict::Changed => again = true,
                 Verdict::Close(limited) => {
+                    // Counts in the metrics which limit was met.
                     self.port.pressure.note(limited);
                     return Poll::Ready(Ok(None));
                 }

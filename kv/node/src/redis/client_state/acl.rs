@@ -18,6 +18,7 @@ impl ClientState {
     pub(super) fn denials(&self, context: &'static str) -> impl Fn(&Denial) + Send + Sync + use<> {
         let (port, client) = (self.port.clone(), self.client.clone());
         move |denial| {
+            // `line` describes the connection as `CLIENT LIST` does.
             let (line, user) = (client.line(None), client.user());
             port.shared.acl.log().add(denial, context, &user, line);
         }
@@ -105,7 +106,8 @@ impl ClientState {
                     .set_user(&context, &args)
                     .await
                     .map(|users| {
-                        // A user who changes their own password stays logged in.
+                        // A user who changes their own password stays logged in: the ticket stands
+                        // for the new password. `None`: no `HELLO` follows.
                         let user = users
                             .by_name
                             .get(&user_name)

@@ -2,6 +2,9 @@
 //! engine. It makes attempts that return at once, and between them it sleeps in this server's [wait
 //! queues](crate::redis::waits) until one of its keys may have something.
 //!
+//! A *probe* is a read that tells whether an attempt could find something, and costs no log entry.
+//! The wait queues wake a command by giving it a *turn*. A *stream* here is the Redis type.
+//!
 //! The connection runs the whole command as one future, with no other command beside it.
 
 use super::user::{Login, rights_of};
@@ -31,11 +34,12 @@ use world::sync::lock;
 const TURN: Duration = Duration::from_millis(50);
 /// The longest time for an attempt that only reads.
 const LONGEST_READ: Duration = Duration::from_secs(60);
-/// For this long a pop goes on after the end of its client's stream, because the client may only
-/// have half-closed the connection.
+/// For this long a pop goes on after its client has hung up, because the client may only have
+/// half-closed the connection.
 const GRACE: Duration = Duration::from_secs(1);
-/// The key prefix of the job queue RQ. Its workers give their connections a timeout of minutes, and
-/// quit at the error of any command, so their commands get more time.
+/// The key prefix of the task queue RQ. Its workers give their connections a timeout of minutes,
+/// and quit at the error of any command. So once a connection has sent a blocking command for such
+/// keys, all its commands get more time.
 const RQ_QUEUE: &[u8] = b"rq:queue:";
 /// Stands for no timeout.
 const FOREVER: Duration = Duration::from_secs(1 << 30);
@@ -48,12 +52,15 @@ struct BlockingCall {
     login: Option<Login>,
     from: std::net::IpAddr,
     context: CommandContext,
-    /// The context for pops, on both ports. It sends them in a write session, because after a
-    /// change of leader only a session can tell their outcome.
+    /// The context for pops. Even on the cluster port it works like that of the proxy port, and
+    /// sends them in a write session, because after a change of leader only a session can tell
+    /// their outcome.
     relay: CommandContext,
     /// The timeouts of the command's connection.
     timeouts: Arc<Timeouts>,
+    /// The command has arrived together with others.
     is_pipelined: bool,
+    /// `READONLY` was sent, so on the cluster port a follower may serve the reads.
     read_only: bool,
     /// The time spent between attempts, which does not count as latency.
     waited: Duration,
@@ -73,7 +80,8 @@ enum AttemptError {
 
 impl AttemptError {
     fn new(context: &CommandContext, failure: Failure) -> AttemptError {
-        // A client of the cluster port gets the error, and looks for the group by itself.
+        // `Overdue` means that an earlier command of the pipeline has used up the time. A client of
+        // the cluster port gets the error, and looks for the group by itself.
         let is_late = matches!(failure, Failure::Unavailable(_) | Failure::Overdue);
         match is_late && context.kind() == PortKind::Proxy {
             true => AttemptError::Outage(context.refusal(failure)),
@@ -114,6 +122,7 @@ impl Drop for BlockedCountGuard<'_> {
 impl ClientState {
     /// Dispatches a blocking command.
     pub(super) fn block(&self, command: Blocking) -> Dispatched {
+        // `name` strips the database from a key.
         let is_rq = |key: &Bytes| database::name(key).starts_with(RQ_QUEUE);
         if self.port.kind == PortKind::Proxy && command.keys.iter().all(is_rq) {
             self.timeouts.extend();
@@ -137,6 +146,7 @@ impl ClientState {
             let (Ok(reply) | Err(reply)) = blocked.try_and_wait().await;
             blocked.client.interrupt.set_blocked(false);
             let pop = lock(&blocked.pop).take();
+            // With `of_pop`, the popped elements go back unless this reply is sent.
             Completion {
                 waited: blocked.waited,
                 ..Completion::counted(reply).of_pop(pop)
@@ -149,22 +159,25 @@ impl ClientState {
         self.client.interrupt.is_blocked()
     }
 
-    /// See [`Interrupt::unblock`](crate::redis::waits::Interrupt::unblock).
+    /// Ends the present wait, if any, with this reply. Later commands may block again.
     pub(in crate::redis) fn end_wait_with(&self, reply: Reply) {
         self.client.interrupt.unblock(reply);
     }
 
-    /// See [`Interrupt::hang_up`](crate::redis::waits::Interrupt::hang_up).
+    /// Records that the client has closed its side. That ends all waits, and a pop that is under
+    /// way gets [`GRACE`] before the connection is closed.
     pub(in crate::redis) fn hang_up(&self) {
         self.client.interrupt.hang_up();
     }
 
-    /// Ends all waits of the connection because the server stops.
+    /// Ends all waits of the connection because the server stops. The client still listens, so a
+    /// pop that is under way gets a whole timeout before the connection is closed.
     pub(in crate::redis) fn stop(&self) {
         self.client.interrupt.stop();
     }
 
-    /// See [`Interrupt::end_waits`](crate::redis::waits::Interrupt::end_waits).
+    /// Ends the present wait and all later ones as if they had timed out. A pop that is under way
+    /// still awaits its outcome, or its elements would be lost.
     pub(in crate::redis) fn end_waits(&self) {
         self.client.interrupt.end_waits();
     }
@@ -174,10 +187,13 @@ impl BlockingCall {
     /// Alternates between attempts and waits until the command has a reply. `Err` is a reply too:
     /// an error, or the one with which the wait was interrupted.
     async fn try_and_wait(&mut self) -> Result<Reply, Reply> {
+        // The last argument of `op` and `op_of_first` says whether the command has waited already.
         let op = kv_wire::Op::Redis(self.command.op(false));
         self.context.check_slots(&[op])?;
 
-        // Drawn before the first attempt, so that waiters are served in the order of their arrival.
+        // The command's rank in this server's wait queues, unrelated to a transaction's ticket. It
+        // is drawn before the first attempt, so that waiters are served in the order of their
+        // arrival.
         let ticket = self.port.shared.waits.ticket();
         let end = now()
             + self
@@ -201,6 +217,7 @@ impl BlockingCall {
         loop {
             let since = now();
             let until = self.command.polls.map_or(end, |time| end.min(since + time));
+            // After `end`, turns are ignored, so that they cannot put off the timeout forever.
             let turn = tokio::select! {
                 biased;
                 reply = interrupt.reply() => Err(reply),
@@ -209,13 +226,14 @@ impl BlockingCall {
                 }
             };
             self.waited += since.elapsed();
-            // The number of the command's first keys at which to make the next attempt.
+            // The next attempt covers this many keys, counted from the command's first.
             let keys = match turn? {
                 Some(keys) => keys,
-                // The command polls, because time alone may bring it something.
+                // `XREADGROUP` with `CLAIM` polls, because entries become idle without any write.
                 None if until < end => self.command.keys.len(),
                 None => match Box::pin(self.time_out(&place, end)).await {
-                    // Nothing shows yet that all keys were empty, so the command stays blocked.
+                    // Nothing shows yet that all keys were empty, so the command stays blocked. It
+                    // takes no more turns, so the next waiter may try.
                     Err(AttemptError::Outage(_)) => {
                         place.let_pass();
                         sleep(PAUSE).await;
@@ -228,10 +246,13 @@ impl BlockingCall {
             world::mark!("blocked: a waiter is woken");
             match self.try_again(&place, keys, end).await {
                 Ok(reply) if Blocking::is_nothing(&reply) => {
+                    // Ends the turn, and records that the keys have nothing for such waiters.
                     place.found_nothing();
                     self.was_empty |= keys >= self.command.keys.len();
                 }
                 Err(AttemptError::Outage(_)) => {
+                    // The next waiter may try at once. After the pause, `failed` ends the turn
+                    // without recording that the keys are empty.
                     place.let_pass();
                     sleep(PAUSE).await;
                     place.failed();
@@ -241,9 +262,9 @@ impl BlockingCall {
         }
     }
 
-    /// Repeats [`BlockingCall::try_at_once`] through an outage, because workers stop at an error. A
-    /// command in a pipeline fails in time instead, or its client would send the earlier commands
-    /// again. `None` means that the command has to wait.
+    /// Repeats [`BlockingCall::try_at_once`] through an outage, because the workers of task queues
+    /// stop at an error. A command in a pipeline gets the error instead, before its client gives up
+    /// and sends the earlier commands again. `None` means that the command has to wait.
     async fn first_try(&mut self) -> Result<Option<Reply>, Reply> {
         let may_wait = !self.is_pipelined;
         loop {
@@ -251,7 +272,8 @@ impl BlockingCall {
                 Err(AttemptError::Outage(_)) if may_wait && self.client.interrupt.may_wait() => {
                     world::mark!("blocked: a command has arrived in an outage");
                     sleep(PAUSE).await;
-                    // The later commands must not suffer for this one's timeout.
+                    // Forget that the time ran out, or later commands would fail fast. The next
+                    // attempt gets the usual timeout: `ZERO` is only a lower bound.
                     self.timeouts.caught_up();
                     self.context = self.context.with_new_timeout(Duration::ZERO);
                 }
@@ -273,12 +295,14 @@ impl BlockingCall {
     /// worker at an empty queue costs no log entry. A pop then leaves out the keys after the first
     /// that may have an element: they may belong to other groups, and would need locks.
     async fn try_at_once(&mut self) -> Result<Option<Reply>, AttemptError> {
-        // Each entry of `tries` is a number of first keys at which a pop could succeed.
+        // Each entry of `tries` says how many keys an attempt covers, counted from the first.
+        // `usize::MAX` stands for all.
         let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
         if self.command.kind != Kind::Stream
             && self.context.engine().has_leader_hint(keys.iter().copied())
         {
-            // The keys are contended, so locks would make every probe report an element.
+            // A leader hint marks a key as hot. A probe of a locked key may report an element, so
+            // the keys are not probed.
             tries.push(keys.len());
         } else if self.command.kind != Kind::Stream {
             let probe = |key| self.probe(key);
@@ -289,6 +313,8 @@ impl BlockingCall {
                     .filter_map(|(keys, exists)| exists.then_some(keys)),
             );
         } else if let Some(probe) = self.command.first_probe_at(unix_ms()) {
+            // For `XREAD`, `probed` replaces `$` and `+` by the IDs in the reply, so that all
+            // attempts start there. For `XREADGROUP`, it tells whether there is anything.
             let reply = self.perform(&self.context, Op::Read(probe)).await?;
             tries.extend(self.command.probed(reply)?.then_some(usize::MAX));
         } else {
@@ -314,6 +340,7 @@ impl BlockingCall {
         if self.was_empty || keys.len() == 1 || self.command.kind == Kind::Stream {
             return Ok(Reply::NullArray);
         }
+        // One `EXISTS` reads all keys at one moment. It gets the usual timeout, starting now.
         let (context, exist) = (
             self.context.with_new_timeout(Duration::ZERO),
             Read::Exists(keys.clone()),
@@ -367,12 +394,14 @@ impl BlockingCall {
     /// Executes a pop, and waits for its outcome as long as the connection lives. If the connection
     /// ends first, the popped elements go back.
     async fn pop(&self, write: Write) -> Result<Reply, AttemptError> {
-        // The end of the stream has waited through the stall too, so its grace may be long over.
+        // If this process has just stood still, the client may have hung up long ago, and its
+        // `GRACE` may be over.
         if self.client.interrupt.has_hung_up() && self.port.shared.stalls.is_recent() {
             let error = "not executed: the client has hung up while the server stood still";
             return Err(Reply::error(error).into());
         }
         world::mark!("blocked: a pop begins");
+        // The outcome is awaited for as long as the group is sure to remember the session.
         let context = self.relay.with_new_timeout(pops::LONGEST);
         let gone = async {
             let interrupt = &self.client.interrupt;
@@ -382,10 +411,13 @@ impl BlockingCall {
                 false => GRACE,
             };
             sleep(grace).await;
+            // Closes the connection as `CLIENT KILL` does, which drops this future.
             self.client.killed().notify_one();
             std::future::pending().await
         };
         let mut op = Op::Write(write);
+        // Tags the operation, so that its elements go back if the `Pop` is dropped unsent. It is
+        // `None` for a write that is no such pop, and if the feature level is too low for that.
         *lock(&self.pop) = self.port.follow_pop(&mut op);
         let write = kv_engine::Write(vec![kv_wire::Op::Redis(op)]);
         let outcomes = tokio::select! {
@@ -404,6 +436,7 @@ impl BlockingCall {
         match op {
             Op::Write(write) => Box::pin(self.pop(write)).await,
             Op::Read(read) => {
+                // `None`: the reply has this fixed limit, and takes no more from the account.
                 let (read_only, budget) =
                     (self.read_only, &ReplyBudget::new(MAX_FOUND_BYTES, None));
                 match Box::pin(context.execute(kv_engine::Read {

@@ -203,6 +203,7 @@ impl ClientState {
         };
         (self.rights, self.burst.began) = (rights, now());
         self.burst.context.begin_at(self.burst.began);
+        // The context is reused, so remove the extra time that an earlier transaction has got.
         self.burst.context.keep_waiting(None);
         self.burst.state = State::Open(OpenBurst {
             burst: Default::default(),
@@ -233,7 +234,8 @@ impl ClientState {
             }
             _ => None,
         };
-        // Tracking and subscribers may have to hear of a write before or after it.
+        // A write may have to wait for its invalidations, or for subscriptions that the shards do
+        // not know yet. A burst does neither.
         if burst.is_empty() && !matches!(op, Some(kv_redis::Op::Read(_))) {
             let shared = &self.port.shared;
             (!shared.tracking.is_used() && shared.hub.registry().is_settled()).then_some(())?;
@@ -243,8 +245,8 @@ impl ClientState {
             return self.add_script(task.ok()?);
         }
         let is_multi = matches!(command.action, Action::Control(Control::Multi));
-        // The connection will withhold this transaction's first replies, and so keep the client
-        // waiting. The transaction gets that much more time.
+        // The connection will withhold this transaction's first replies, and release them one by
+        // one so that the client does not give up. The transaction gets that much more time.
         if is_multi && self.burst.requests.len() == 0 && self.port.kind == Kind::Proxy {
             let until = self.burst.began + SPACED_REPLIES * self.port.context.timeout();
             self.burst.context.keep_waiting(Some(until));
@@ -259,6 +261,7 @@ impl ClientState {
                 context.join_read(burst, read, self.read_only)
             }
             (Some(mut op), _, None) => {
+                // If this is a pop, its elements go back unless its reply is sent.
                 let pop = self.port.follow_pop(&mut op);
                 let joined = context.join_write(burst, vec![Op::Redis(op)]);
                 let index = (joined == JoinResult::Yes).then_some(self.burst.requests.len());
@@ -295,6 +298,7 @@ impl ClientState {
             .seeds
             .get_or_insert_with(|| Rng::new(random_u64()));
         let (port, began, seed) = (&self.port, self.burst.began, seeds.next_u64());
+        // Under a `maxmemory` limit that refuses writes, each script needs a check of its own.
         (!port.context.has_binding_limits()).then_some(())?;
         let (script, keys) = port.shared.scripts.at_once(
             request,
@@ -320,7 +324,7 @@ impl ClientState {
     }
 
     /// Whether an operation may join a burst: the user may send it, and it neither blocks, reads
-    /// keys that it does not name, has to be relayed, nor might exceed `maxmemory`.
+    /// keys that it does not name, publishes on the cluster port, nor might exceed `maxmemory`.
     fn is_ordinary(&self, op: &kv_redis::Op, command: &Command, request: &[Bytes]) -> bool {
         access::check_redis(&self.rights, op).is_ok()
             && (Blocking::of(op).is_none() && !op.words().is_some_and(Words::roams))
@@ -330,6 +334,7 @@ impl ClientState {
 
     /// Gives up the open burst, and returns its requests so that they can begin one by one.
     pub(in crate::redis) fn dissolve_burst(&mut self) -> Vec<Unexecuted> {
+        // All requests come back, and none was tried, so none has a retry reason.
         self.burst.end(0, 0, None, None)
     }
 
@@ -356,6 +361,7 @@ impl ClientState {
         let mut info = lock(&self.client.info);
         (info.last_command, info.active) =
             (Some(requests.get(*joined - 1).command.name), Some(*began));
+        // Without a prior attempt, these requests may join the next burst.
         requests.split_off(*joined, |_| None)
     }
 
@@ -388,6 +394,7 @@ impl ClientState {
             pops,
             ..
         } = &mut self.burst;
+        // The tally records the commands in the statistics.
         let mut tally = self.calls.tally(*began, at);
         let (mut first, mut last, mut reason, mut long) = (0, 0, None, None);
         // Each result answers the requests `first..=last`: one command, or `MULTI` up to `EXEC`.
@@ -426,6 +433,7 @@ impl ClientState {
             tally.add(requests.get(last), requests.between(first, last), &reply);
             let is_pop = pops.front().is_some_and(|(index, _)| *index == last);
             let pop = is_pop.then(|| pops.pop_front()).flatten();
+            // The pop is kept only if the reply has elements that might have to go back.
             let pop = pop.and_then(|(_, pop)| pop.replied(&reply));
             put(reply, pop);
             first = last + 1;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// What a command does to its connection when it is done.
 pub(super) enum Change {
-    /// These keys are watched if the reply has their versions.
+    /// `WATCH` has ended. These keys are watched if the reply has their versions.
     Watch(Vec<Bytes>),
     /// The commands about the connection within a transaction, each with its index in the reply.
     /// They are executed now if the transaction has committed. If they change what is tracked, the
@@ -19,7 +19,8 @@ pub(super) enum Change {
     Commands(Vec<(usize, Local)>, Option<Arc<Footprint>>),
     /// The connection logs in as this user. If `HELLO` has logged in, its other arguments follow.
     Login(Login, Option<Vec<Bytes>>),
-    /// A command that subscribes or unsubscribes has ended. The connection drops these filters.
+    /// A command that subscribes or unsubscribes has ended. The connection drops these channels and
+    /// patterns.
     Channels(Vec<Filter>),
     /// `CLIENT TRACKING ON` has ended.
     Tracking,

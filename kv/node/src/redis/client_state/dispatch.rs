@@ -75,6 +75,7 @@ impl ClientState {
         // Asked before the dispatch, in which `EXEC` takes the transaction away.
         let added_bytes = self.bytes_that_may_not_fit(command, arguments);
         let dispatched = self.dispatch(command, arguments);
+        // A command that may publish must not overtake an earlier `SUBSCRIBE` at this server.
         let dispatched = self.after_subscription_changes(command, dispatched);
         match added_bytes {
             Some(bytes) => self.unless_full(command, bytes, dispatched),
@@ -122,6 +123,7 @@ impl ClientState {
                     protocol: self.protocol,
                 };
                 let args = command.args(arguments).to_vec();
+                // An empty reservation of memory, which grows while the reply is collected.
                 let mut memory = self.account().charge(Use::Listings);
                 let command = async move {
                     let reply = call.answer(args, &mut memory).await;
@@ -159,6 +161,8 @@ impl ClientState {
         request: &[Bytes],
         context: ParseContext,
     ) -> Result<kv_redis::Op, Reply> {
+        // `corrected` selects the corrected results that the feature level allows. `for_client`
+        // adds the protocol, and a seed if the command draws random elements.
         let op = parser
             .parse(request, context.clock)?
             .corrected(context.level);
@@ -242,6 +246,7 @@ impl ClientState {
             // The operation reads keys that it does not name, so it is executed like a script.
             return self.compute_one(Task::Op(kv_wire::Op::Redis(op)));
         }
+        // If this is a pop, its elements go back unless its reply is sent.
         let pop = self.port.follow_pop(&mut op);
         match op {
             kv_redis::Op::Read(read) => Dispatched::Read(read, self.prior_attempt),

@@ -5,6 +5,9 @@
 //! write waits for its [echo](crate::redis::tracking::Tracking::echo), which is its own
 //! invalidations arriving at this server. So a client here does not read a stale cached value after
 //! the write.
+//!
+//! A *name* is a key without its database. A *footprint* records the keys that a command's scripts
+//! or a transaction use, since a script need not declare them.
 
 use super::{ClientState, Dispatched, Phase};
 use crate::redis::instruments::Request;
@@ -92,6 +95,7 @@ impl CommandKeys {
             .into_iter()
             .map(|name| database::key(database, name));
         match command.action {
+            // `true`: a script that may only read, as with `EVAL_RO`.
             Action::Script(_, true) => self.has_scripts = true,
             Action::Script(_, false) => {
                 (self.has_scripts, self.writes_unnamed) = (true, true);
@@ -225,6 +229,8 @@ impl ClientState {
                 });
             }
             let most = self.port.instruments.most_tracked();
+            // `first` waits for the echo of an earlier write, which would invalidate the keys
+            // without need, and then tracks them.
             if let Some(first) = state.tracker.track(command_keys.read, most) {
                 dispatched = self.delay_until(first, dispatched);
             }

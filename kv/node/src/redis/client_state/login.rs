@@ -85,6 +85,7 @@ async fn close_if_abandoned(port: &Port, client: &Client) -> Infallible {
     while port.clients.count() <= port.limits.max_connections / CROWDED {
         sleep(LONG_LOGIN).await;
     }
+    // Closes the connection as `CLIENT KILL` does, which drops this future.
     client.killed().notify_one();
     std::future::pending().await
 }
@@ -97,6 +98,7 @@ impl ClientState {
     /// A future that resolves when the server knows who the users are, or after a command's
     /// timeout. `None` if it knows them already.
     pub(in crate::redis) fn wait_for_users(&self) -> Option<BoxFuture<()>> {
+        // The guard has the id of the last change of the users once it has heard of them.
         if self.guard().change().is_some() {
             return None;
         }
@@ -208,6 +210,7 @@ impl ClientState {
         let is_moot = |users: &Arc<Users>| {
             users.by_name.is_empty() || request.len() == 2 && needs_none(users)
         };
+        // `look` gives `None` while the server does not know the users yet.
         match self.guard().look(is_moot) {
             Some(true) => return None,
             Some(_) if self.transaction.is_none() => {}

@@ -27,6 +27,7 @@ impl ClientState {
         command: &Command,
         request: &[Bytes],
     ) -> Option<u64> {
+        // A limit is binding if its database refuses writes when it is full.
         let context = Some(&self.port.context).filter(|context| context.has_binding_limits())?;
         let added = match (&self.transaction, command.action) {
             (Some(queued), Action::Control(Control::Exec)) => {

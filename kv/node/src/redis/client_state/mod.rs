@@ -61,8 +61,9 @@ use world::sync::lock;
 /// The usual limit of a short reply, in bytes. A read makes one without reserving memory first.
 pub(super) const SHORT_REPLY: usize = kv_thresholds::Threshold::LongReply.usual();
 
-/// The last this many withheld replies of a transaction each keep its client waiting for a whole
-/// timeout. See `connection/keep_alive.rs`.
+/// A connection withholds the first replies to a transaction, and releases them one by one so that
+/// the client does not give up. Before each of the last this many, it waits for a whole timeout.
+/// See `connection/keep_alive.rs`.
 pub(super) const SPACED_REPLIES: u32 = 2;
 
 /// What a connection remembers from one request to the next.
@@ -81,7 +82,7 @@ pub(super) struct ClientState {
     mute: bool,
     /// How many of the next replies are not sent (CLIENT REPLY SKIP).
     skip: u8,
-    /// READONLY was sent: a follower may serve reads.
+    /// READONLY was sent: on the cluster port, a follower may serve reads.
     read_only: bool,
     /// CLIENT KILL has named this connection itself: it ends after the reply.
     closing: bool,
@@ -94,7 +95,7 @@ pub(super) struct ClientState {
     /// Reports the commands to the statistics, the slow log and monitors.
     calls: Calls,
     burst: Burst,
-    /// MONITOR was sent: the lines that wait for this connection.
+    /// MONITOR was sent: the lines that wait for this connection. This is no feed of a shard.
     feed: Option<Feed>,
     /// Set while the connection has subscriptions.
     subscriber: Option<Box<Subscriber>>,
@@ -104,8 +105,8 @@ pub(super) struct ClientState {
     prior_attempt: Option<PriorAttempt>,
     /// Set during `begin` if tracking needs to know which keys the request's scripts use.
     footprint: Option<Arc<super::tracking::Footprint>>,
-    /// Until when withheld replies keep the client waiting for the `EXEC` that is being begun. The
-    /// timeout of that `EXEC` counts from then.
+    /// Until when withheld replies keep the client from giving up on the `EXEC` that is being
+    /// begun. The timeout of that `EXEC` counts from then.
     kept_waiting: Option<Instant>,
     /// The request that is being begun has arrived together with others.
     pub(super) is_pipelined: bool,
@@ -179,7 +180,7 @@ impl ClientState {
         self.feed.as_ref()
     }
 
-    /// Bytes of memory of the open transaction and the watched keys.
+    /// Bytes of memory of the open transaction and the keys of `WATCH`.
     pub(super) fn held(&self) -> usize {
         self.transaction.as_ref().map_or(0, Transaction::held) + self.watched.bytes()
     }
@@ -206,7 +207,7 @@ impl ClientState {
         self.timeouts.caught_up();
     }
 
-    /// Records until when withheld replies keep the client waiting during the next request. That
+    /// Records until when withheld replies keep the client from giving up on the next request. That
     /// extends the time of an `EXEC` on the proxy port, unless a push could release them early.
     pub(super) fn keep_waiting(&mut self, until: Option<Instant>) {
         let is_plain =
@@ -320,7 +321,7 @@ impl ClientState {
         let keys = self.command_keys(named, &arguments);
         self.footprint = keys.as_ref().and_then(|keys| keys.footprint.clone());
         let mut dispatched = self.check_and_dispatch(named, &arguments, began);
-        // `track` can wrap only a future with what must happen before and after a script.
+        // `track` adds work before and after a script, so it needs the script as a future.
         if keys.is_some() {
             dispatched = self.alone(dispatched);
         }

@@ -42,6 +42,7 @@ impl ClientState {
         let write = async move {
             write_completion(write.queued, context.write(write.ops).await).of_pop(write.pop)
         };
+        // The reply waits for the invalidations of `keys`. `false`: no other key is written.
         self.echoed(keys, false, Box::pin(write))
     }
 
@@ -80,6 +81,7 @@ impl ClientState {
             };
             places.into_iter().map(fill).collect()
         };
+        // The replies wait for the invalidations of `keys`. `false`: no other key is written.
         self.echoed(keys, false, Box::pin(writing))
     }
 }

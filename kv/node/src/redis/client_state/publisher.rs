@@ -1,6 +1,17 @@
 //! Delays a command that may publish messages until the shards know this server's subscribers.
 //! Dispatch passes each command through here. Clients such as redis-py do not await the
 //! confirmation of a `SUBSCRIBE` before they publish, and still expect to get the message.
+//!
+//! A shard passes a message only to servers that have subscribed there. The [`Hub`] does that for
+//! all connections of this server, and its [`Registry`] is the table of their subscriptions, with
+//! the numbered *changes* that some shard has not confirmed yet. A `SUBSCRIBE` has these stages:
+//!
+//! 1. It is *announced*: its connection has parsed it, but it may wait for earlier commands.
+//! 2. It has *begun*: it is still announced, but waits only for the cluster.
+//! 3. It is *joining*: it is in the registry, but some shard has not confirmed the change.
+//!
+//! A *named* message is one whose channel is known in advance, as with `PUBLISH`. Scripts, keyspace
+//! notifications, and transactions that are not one plain write send *unnamed* ones.
 
 use super::{ClientState, Completion, Dispatched, Phase};
 use crate::redis::command_context::CommandContext;
@@ -11,23 +22,25 @@ use kv_redis::table::{Action, Command, Control};
 use kv_wire::Op;
 use world::clock::{Duration, Instant, now, timeout};
 
-/// Longest time for which a PUBLISH lets a subscriber leave first.
+/// Longest time for which a PUBLISH waits until its shard knows that a subscriber has left.
 const LEAVING: Duration = Duration::from_millis(100);
 /// Longest time for which a new subscriber holds up commands that only might send it a message. The
 /// subscriber may be waiting for a group that is down, and that those commands do not need.
 const JOINING: Duration = Duration::from_millis(250);
 
-/// Longest time for which a SUBSCRIBE that has not begun holds up a message. Its client may have
-/// stopped taking the replies before it.
+/// Longest time for which an announced SUBSCRIBE that has not begun holds up a named message. It
+/// may never begin, if its client does not read the replies to earlier commands.
 const WAITING: Duration = Duration::from_secs(2);
 
 /// The messages that a command may send.
 struct PossibleMessages {
     /// The messages that the command names.
     messages: Vec<Message>,
-    /// The command may send any other message too. If false, only keyspace notifications.
+    /// Besides the named messages, the command may send any other. If false, only keyspace
+    /// notifications.
     any: bool,
-    /// When the command was read. Subscribers that begin to join later do not hold it up.
+    /// Subscribers that begin to join after this moment do not hold the command up. It is the time
+    /// of the dispatch, until `wait` moves it past the announced `SUBSCRIBE`s.
     since: Instant,
     /// The number of the last `SUBSCRIBE` that was announced before the command.
     announced: u64,
@@ -42,6 +55,8 @@ impl PossibleMessages {
     /// Whether any message could reach its shard before an earlier change of the subscribers.
     fn may_overtake(&self, registry: &Registry) -> bool {
         let overtakes = |message| {
+            // The numbers of the last join and the last leave that match the message. `lacks` says
+            // that the message's shard has not confirmed such a change.
             let changes = registry.last_changes(message);
             changes.iter().any(|last| registry.lacks(message, *last))
         };
@@ -51,13 +66,15 @@ impl PossibleMessages {
             || self.may_be_wanted(registry)
     }
 
-    /// Whether a `SUBSCRIBE` that is not in the registry yet matches one of the named messages.
+    /// Whether an announced `SUBSCRIBE` matches a named message, so that the command must wait. One
+    /// that has not begun counts only until it is [`WAITING`] old.
     fn is_wanted(&self, registry: &Registry) -> bool {
         let want = |message| registry.announced.want(self.announced, WAITING, message);
         self.messages.iter().any(want)
     }
 
-    /// Whether a `SUBSCRIBE` that is not in the registry yet may match an unnamed message.
+    /// Whether an announced `SUBSCRIBE` that is less than [`JOINING`] old may match an unnamed
+    /// message.
     fn may_be_wanted(&self, registry: &Registry) -> bool {
         registry
             .announced
@@ -71,9 +88,11 @@ impl PossibleMessages {
         let _ = timeout(JOINING, hub.until(|registry| !self.may_be_wanted(registry))).await;
         let is_unwanted = || hub.until(|registry| !self.is_wanted(registry));
         if timeout(WAITING, is_unwanted()).await.is_err() {
-            // By now only the `SUBSCRIBE`s that have begun still count.
+            // By now the `SUBSCRIBE`s that have not begun are too old to count. The others are
+            // awaited for as long as the command's time lasts.
             context.in_time(is_unwanted()).await?;
         }
+        // The `SUBSCRIBE`s that were awaited above are joining now, and must count below.
         self.since = now();
         for message in &self.messages {
             let [joined, left] = hub.registry().last_changes(message);
@@ -88,7 +107,8 @@ impl PossibleMessages {
 }
 
 impl ClientState {
-    /// Delays a dispatched command if its messages could overtake a change of the subscribers.
+    /// Orders a dispatched command after the pending changes of the subscribers, by delaying it if
+    /// its messages could overtake one.
     pub(super) fn after_subscription_changes(
         &self,
         command: &Command,
@@ -100,6 +120,7 @@ impl ClientState {
         );
         let (ops, any) = match &dispatched {
             Dispatched::Write(write) => (&write.ops[..], false),
+            // Any command with Redis's flag `write` may cause keyspace notifications.
             Dispatched::Later(..) | Dispatched::Script(_) if any || command.has("write") => {
                 (&[][..], any)
             }
@@ -108,6 +129,7 @@ impl ClientState {
         let hub = &self.port.shared.hub;
         let sends = {
             let registry = hub.registry();
+            // The usual case: nothing is announced, and the shards have confirmed all changes.
             if registry.is_settled() {
                 return dispatched;
             }
@@ -127,6 +149,7 @@ impl ClientState {
             sends
         };
         world::mark!("pubsub: a write waits for a change of the subscribers");
+        // Turn the command into a future. `alone` does that for a script, so `other` never occurs.
         let command = match self.alone(dispatched) {
             Dispatched::Write(write) => self.write_one(write),
             Dispatched::Later(_, command) => command,

@@ -8,7 +8,7 @@ use kv_wire::api::Outcome;
 pub(super) struct QueuedReplies {
     /// One entry for each command. The outcomes fill those that are `None`, in order.
     pub(super) replies: Vec<Option<Reply>>,
-    /// The number of watched keys. Their outcomes come first, and are not part of the reply.
+    /// The number of keys under `WATCH`. Their outcomes come first, and are not part of the reply.
     pub(super) expectations: usize,
 }
 

@@ -97,6 +97,7 @@ impl ClientState {
     ) -> Result<(Reply, Option<Box<Charge>>), usize> {
         world::mark!("read: a long one is repeated");
         let (read, mut context) = (long.read.clone(), self.context());
+        // Such a read takes long, so its timeout starts anew. `ZERO` selects the usual length.
         if long.is_of_collection() || long.bytes > kv_redis::MAX_VALUE {
             context = context.with_new_timeout(std::time::Duration::ZERO);
         }

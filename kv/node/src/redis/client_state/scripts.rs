@@ -29,6 +29,7 @@ impl ClientState {
     /// What the script runner needs of this connection, for tasks that begin now.
     fn caller(&self) -> Caller {
         let (port, context) = (self.port.clone(), self.relay_context());
+        // A keyless command within a task has a timeout of its own.
         let base = context.detached();
         let ask = move |inquiry: KeylessCommand| -> BoxFuture<Reply> {
             let (port, context) = (port.clone(), base.detached());
@@ -66,6 +67,7 @@ impl ClientState {
         let limited = (has_scripts && caller.context.has_binding_limits()).then_some(self.database);
         let computing = async move {
             if let Some(database) = limited {
+                // What a script adds is not known, so this asks with 0 further bytes.
                 let is_full = port.shared.fullness.is_full(&caller.context, database, 0);
                 caller.is_full = Box::pin(is_full).await;
             }
@@ -93,7 +95,8 @@ impl ClientState {
         }
     }
 
-    /// Makes a dispatched script run with no other command beside it. Other commands are unchanged.
+    /// Turns a dispatched script into a future that runs with no other command beside it. Other
+    /// commands are unchanged.
     pub(super) fn alone(&self, dispatched: Dispatched) -> Dispatched {
         match dispatched {
             Dispatched::Script(script) => self.compute_one(script.1),

@@ -41,6 +41,7 @@ impl ClientState {
             }
             Local::Client(subcommand) => self.client_command(subcommand, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
+            // `None`: `notify-keyspace-events` has not been read from the shards.
             Local::ConfigGet => info::config(
                 &self.port,
                 args,
@@ -48,9 +49,12 @@ impl ClientState {
                 None,
             ),
             Local::Instrument(set @ Instrument::ConfigSet) => {
+                // `changes` leaves out the fixed settings, and those of `maxmemory`, that are set
+                // to the value which they have.
                 let limit = eviction::shown(self.port.context.limit(self.database));
                 let reply =
                     (self.port.instruments).answer(set, &info::changes(&self.port, args, &limit));
+                // The limit of tracked keys may have been lowered.
                 self.port
                     .shared
                     .tracking
@@ -119,10 +123,12 @@ impl ClientState {
 
     /// Dispatches a `CONFIG GET`. `None` if it names no setting that is stored in the shards.
     fn get_settings(&self, args: &[Bytes]) -> Option<Dispatched> {
+        // `true`: the match ignores case.
         let names = |name: &&str| {
             args.iter()
                 .any(|pattern| glob::matches(pattern, name.as_bytes(), true))
         };
+        // The limit is `maxmemory` and its policy. The classes are `notify-keyspace-events`.
         let (of_limit, of_classes) = (eviction::NAMES.iter().any(names), names(&setting::NAME));
         let (port, args, database) = (self.port.clone(), args.to_vec(), self.database);
         let get = async move {

@@ -2,6 +2,9 @@
 //! [`ClientState::begin`](super::ClientState::begin) turns it into a [`Dispatched`] command.
 //! Executing that yields a [`Completion`], and [`ClientState::finish`](super::ClientState::finish)
 //! turns this into the [`Output`] for the socket.
+//!
+//! A command is *under way* from its dispatch until it has its reply. A [`Charge`] is a reservation
+//! in the server's memory budget, the [`Account`].
 
 use super::change::Change;
 use super::queued::QueuedReplies;
@@ -81,8 +84,8 @@ pub(in crate::redis) struct Completion {
     pub(super) reply: Output,
     /// Boxed, like a long read, because queues of replies move this around.
     pub(super) change: Option<Box<Change>>,
-    /// The command was under way, so `finish` has to record its end. False if it was answered at
-    /// once.
+    /// The command was under way, so `finish` has to record its end in the statistics, the timeouts
+    /// and tracking. False if it was answered at once, and so was recorded at its dispatch.
     pub(super) counted: bool,
     /// When a command that was under way had its reply.
     pub(in crate::redis) ready: Option<Instant>,
@@ -158,7 +161,8 @@ pub(in crate::redis) struct LongRead {
 }
 
 impl Completion {
-    /// The completion of a command whose reply may have been collected under the charge `memory`.
+    /// The completion of a *listing*, a command such as `KEYS` or `FT.SEARCH` whose reply is
+    /// collected piece by piece. `memory` is the charge that has grown with it.
     pub(super) fn of_listing(reply: Reply, memory: Charge) -> Completion {
         Completion {
             memory: (memory.bytes() > 0).then(|| Box::new(memory)),

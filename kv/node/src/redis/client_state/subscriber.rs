@@ -1,6 +1,7 @@
 //! The subscriptions of one connection: executes `SUBSCRIBE` and its relatives, and hands the
 //! connection the messages to send. The server's [`Hub`] registers the subscriptions with the
-//! shards, and puts arriving messages into the connection's [`Mailbox`].
+//! shards, and puts arriving messages into the connection's [`Mailbox`]. A *filter* is a channel or
+//! a pattern.
 
 use super::change::Change;
 use super::{ClientState, Completion, Dispatched, Output, Phase};
@@ -104,7 +105,9 @@ impl ClientState {
         )
     }
 
-    /// Lets publishers know of a request that subscribes, and cannot begin yet.
+    /// Lets this server's [publishers](super::publisher) know of a request that subscribes, and
+    /// cannot begin yet. They hold back matching messages until the result is dropped, within
+    /// limits.
     pub(in crate::redis) fn announce(&self, request: &[Bytes]) -> Option<Announced> {
         let Pubsub::Subscribe(kind) = pubsub_action(request)? else {
             return None;
@@ -167,6 +170,7 @@ impl ClientState {
         let announced =
             (self.announced.take()).unwrap_or_else(|| hub.announce(new.iter().cloned()));
         let command = async move {
+            // From now on, publishers wait for this command for as long as their time lasts.
             announced.begin();
             let join = async {
                 let shards = if is_sentinel {
@@ -176,10 +180,13 @@ impl ClientState {
                 };
                 let registered =
                     hub.change(|registry| registry.join(&mailbox, new.clone(), shards));
+                // Publishers now find the subscriptions in the registry.
                 drop(announced);
+                // Starts the checks for a new master, which `+switch-master` reports.
                 sentinel.inspect(|sentinel| sentinel.watch());
                 let (mut registered, mut later) = (registered.map_err(Reply::error)?, None);
-                // The timeout begins anew as long as the shards work off a backlog.
+                // The timeout begins anew as long as the shards make progress with a long queue of
+                // changes. `backlog` is the number of the oldest change in such a queue.
                 let outcome = loop {
                     let before = hub.registry().backlog();
                     match later

@@ -1,6 +1,6 @@
 //! Executes `CLIENT TRACKING` and its relatives, which set up client-side caching, and hands the
 //! connection the invalidations to send. What tracking means for other commands is in
-//! [`echoes`](super::echoes).
+//! [`echoes`](super::echoes). An invalidation has *names*, which are keys without their database.
 
 use super::change::Change;
 use super::echoes::{Mode, TrackingState};
@@ -181,6 +181,7 @@ impl ClientState {
             .iter()
             .map(|prefix| prefix.len() + PREFIX_BYTES)
             .sum();
+        // The first `FLOOR` bytes need no charge.
         let (bytes, had) = (
             held.saturating_sub(FLOOR),
             before.map_or(0, |state| state.memory.bytes()),
@@ -323,6 +324,8 @@ impl ClientState {
         } else {
             self.finished_count
         };
+        // `take` yields what may be sent once the commands up to that number have their replies.
+        // Invalidations that other connections have redirected here wait for none (`u64::MAX`).
         let inbox = self.client.invalidations.clone();
         while let Some(names) = inbox.take(Origin::Own, finished) {
             if let Some(push) = self.own_invalidation(names) {

@@ -4,7 +4,8 @@
 //!
 //! Nothing reaches the engine before `EXEC`, which sends the commands as one atomic write, or has
 //! them computed like a script. `WATCH` is optimistic concurrency control: it reads the versions of
-//! its keys, and the transaction expects them to be unchanged.
+//! its keys, and the transaction expects them to be unchanged. It is unrelated to the watches of
+//! the native port.
 
 use super::change::{Change, Local};
 use super::login::check_command;
@@ -64,7 +65,7 @@ impl WatchedKeys {
 #[derive(Default)]
 pub(super) struct Transaction {
     steps: Vec<Step>,
-    /// The request of each step, for the instruments.
+    /// The request of each queued command, for statistics, monitors and the check of rights.
     requests: Vec<Request>,
     /// A command was refused, so `EXEC` will execute none.
     broken: bool,
@@ -115,7 +116,7 @@ impl Transaction {
     }
 }
 
-/// A queued command.
+/// A queued command. It is unrelated to the engine's steps, which become log entries.
 enum Step {
     /// An operation on keys.
     Op(kv_redis::Op),
@@ -256,7 +257,9 @@ impl ClientState {
         {
             return self.now(refusal);
         }
+        // If a queued command changes what is tracked, this has the keys that are read after it.
         let footprint = self.footprint_of(&transaction.requests);
+        // The queued commands count in the statistics only now, together with `EXEC`.
         self.calls.executes(transaction.requests);
         let mut ops: Vec<Op> = watched
             .versions
@@ -296,6 +299,7 @@ impl ClientState {
             && !is_long
             && !ops.iter().filter_map(Op::words).any(Words::roams)
         {
+            // A transaction that has local commands, or extra time, needs a future of its own.
             let may_share = local.is_empty() && self.kept_waiting.is_none();
             self.write_queued(ops, queued, may_share)
         } else {
@@ -386,6 +390,7 @@ impl ClientState {
         }
         let (context, read_only) = (self.context(), self.read_only);
         let command = async move {
+            // The number of keys is limited, so the reply needs no limit and no charge.
             let (read, budget) = (
                 kv_redis::Read::Watch(keys.clone()),
                 context.reply_budget(usize::MAX),

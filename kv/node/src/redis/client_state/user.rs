@@ -4,7 +4,8 @@
 use ctrler::access::{Caller, Denied, Guard, Rights};
 use std::net::IpAddr;
 
-/// A user whose password was right, with the ticket of that login.
+/// A user whose password was right. The ticket stands for that password, so the login ends when it
+/// changes. It is unrelated to a transaction's ticket.
 #[derive(Clone)]
 pub(super) struct Login {
     pub(super) name: String,

@@ -53,6 +53,7 @@ async fn execute_write(
 ) -> Result<(Vec<Outcome>, Option<Box<Charge>>), Reply> {
     let has_room = || !context.account().has_many_replies();
     let mut permit = port.values.try_acquire().ok().filter(|_| has_room());
+    // Locks need a session, which commands of the cluster port do not have.
     if permit.is_none() && context.engine().has_sessions() {
         // A write across groups takes locks anyway, so it gains nothing by waiting here.
         if has_room() && !context.or_refusal(context.engine().spans_groups(&ops).await)? {
@@ -71,6 +72,7 @@ async fn execute_write(
     if permit.is_none() {
         let deadline = context.step_deadline(WaitTarget::Memory)?;
         permit = Some(await_permit(port, deadline.left()).await.ok_or_else(|| {
+            // Makes the later commands of the pipeline fail fast.
             deadline.ran_out();
             context
                 .unavailable("too many commands that change keys and return values are under way")
@@ -84,6 +86,7 @@ async fn execute_write(
 
 /// Waits for a permit. `None` if none is free within `time`.
 async fn await_permit(port: &Port, time: Duration) -> Option<SemaphorePermit<'_>> {
+    // Counts in the metrics that this limit was met.
     port.pressure.note(Limited::Value);
     let permit = timeout(time, port.values.acquire()).await;
     // The semaphore is never closed.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The outcomes of a write, or its error reply.
 pub(in crate::redis) type Outcomes = Result<Vec<Outcome>, Reply>;
 
-/// The keys from one step of a scan, and the next cursor unless they are the last.
+/// The keys from one call of a scan, and the next cursor unless they are the last.
 type ScanPage = (Vec<Bytes>, Option<u64>);
 
 /// Why a read has no ordinary reply.
@@ -43,7 +43,8 @@ impl CommandContext {
         }
     }
 
-    /// Executes one read, whose reply must fit into `budget`. See [`Read`].
+    /// Executes one read, whose reply must fit into `budget`. With `read_only`, a follower may
+    /// serve it on the cluster port.
     pub(in crate::redis) async fn read(
         &self,
         read: kv_redis::Read,
@@ -107,7 +108,8 @@ impl CommandContext {
         )
     }
 
-    /// Executes the first of several consecutive jobs, at least one. See [`Programs`].
+    /// Executes the first of several consecutive jobs, at least one. A job is a script, a `MULTI`
+    /// or another command that may need locks. See [`Programs`].
     pub(in crate::redis) async fn compute_some(
         &self,
         jobs: impl Iterator<Item = Arc<dyn Job>> + Send,
@@ -121,7 +123,8 @@ impl CommandContext {
         self.compute_some(std::iter::once(job)).await.remove(0)
     }
 
-    /// Takes one step of a scan through a shard. Returns only the keys that the user may read.
+    /// Scans the next keys of a shard, from the cursor `from`. Returns only the keys that the user
+    /// may read.
     pub(in crate::redis) async fn scan(
         &self,
         shard: ShardId,
@@ -133,8 +136,8 @@ impl CommandContext {
         Ok(self.visible(self.or_refusal(scanned)?))
     }
 
-    /// Takes one step of a scan through neighbouring shards. `None` means that they have to be
-    /// scanned one by one.
+    /// Scans the next keys of neighbouring shards. `None` means that they have to be scanned one by
+    /// one.
     pub(in crate::redis) async fn scan_on(
         &self,
         shards: &[ShardId],

@@ -51,7 +51,8 @@ pub(in crate::redis) fn is_temporary(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if words.iter().any(|word| text.starts_with(word)))
 }
 
-/// The error reply for a command that had changed keys before one of its steps got `error`.
+/// The error reply for a command that had changed keys before one of its later requests got
+/// `error`.
 pub(in crate::redis) fn in_part(error: &str) -> Reply {
     let cause = error.strip_prefix(NOT_EXECUTED).unwrap_or(error);
     reply(Failure::Invalid(cause.into()).in_part(), Kind::Proxy)

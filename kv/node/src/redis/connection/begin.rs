@@ -20,7 +20,7 @@ impl ConnectionTask<'_> {
     /// from the budget, so every connection makes progress. Only a growing transaction has to wait
     /// for memory even then.
     fn may_begin(&mut self, cx: &mut Context<'_>) -> bool {
-        // A burst asks for its own memory.
+        // A burst is open for further requests, and asks for its own memory.
         if self.client.is_gathering() {
             return true;
         }
@@ -99,7 +99,7 @@ impl ConnectionTask<'_> {
             Intake::Open => true,
         };
         // If no bytes have arrived, the parser is called even without room: it marks the inbox as
-        // dry, which makes the connection read.
+        // dry (without a complete request), which makes the connection read.
         let arrived = !self.retry_queue.is_empty() || self.inbox.has_bytes();
         if open && arrived && !self.may_begin(cx) {
             return None;
@@ -137,6 +137,7 @@ impl ConnectionTask<'_> {
         let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
         let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
         let held = self.client.held();
+        // An `EXEC` gets more time while withheld replies keep its client from giving up.
         self.client.keep_waiting(self.kept_waiting_until());
         self.client.is_pipelined = self.arrived_requests > 1;
         let dispatched = self.client.begin(request, announced, prior_attempt);
@@ -157,6 +158,8 @@ impl ConnectionTask<'_> {
             }
             Dispatched::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
         }
+        // The timers end a connection whose transaction or `WATCH`ed keys hold contended memory for
+        // too long.
         let hoards = self.client.held() > FLOOR;
         self.timers.hoarding_since = hoards.then(|| self.timers.hoarding_since.unwrap_or_else(now));
     }

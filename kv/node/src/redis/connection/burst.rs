@@ -27,6 +27,7 @@ impl ConnectionTask<'_> {
     /// Offers a request to the burst. Returns the request if the caller is to begin it by itself,
     /// now. `None` means that it has joined, or waits in the retry queue.
     pub(super) fn offer_to_burst(&mut self, mut request: Request) -> Option<Request> {
+        // `perhaps!` injects a fault in the simulation, and is false in production.
         let may_join = request.prior_attempt.is_none()
             && (self.command_sizes.is_empty() && self.long_reply.is_none())
             && (self.is_open() && self.timers.leaving_since.is_none() && !self.timers.is_stale)
@@ -71,6 +72,7 @@ impl ConnectionTask<'_> {
         if !self.client.is_gathering() {
             return false;
         }
+        // Unlike a read, a script cannot be repeated, so each but the first reserves its reply.
         let replies = SHORT_REPLY * self.client.gathered_scripts().saturating_sub(1);
         let is_alone = self.client.burst_size().0 == 1 && self.outbox.is_empty();
         let unexecuted = match is_alone || self.memory.try_hold(self.held() + replies) {
@@ -103,6 +105,7 @@ impl ConnectionTask<'_> {
         // Short, simple replies go straight into the outbox. The first reply that cannot, and all
         // later ones, take the general way through `push_completion`, which keeps their order.
         let put = |reply: Cow<'static, Reply>, pop| {
+            // `keep_alive` has put this reply into the outbox in advance.
             if *anticipated > 0 {
                 return *anticipated -= 1;
             }

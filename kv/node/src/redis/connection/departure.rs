@@ -2,7 +2,7 @@
 //! [timers](super::timers) report the state of the socket while a command is under way, and end the
 //! connection if the client has left. This file does no I/O.
 //!
-//! Both kinds of client end their stream. One that half-closes does so right after its last
+//! Both kinds of client end their TCP stream. One that half-closes does so right after its last
 //! request, and still reads the replies. One that gives up has waited for them first, and will send
 //! its requests again on a new connection.
 

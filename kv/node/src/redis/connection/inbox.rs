@@ -1,6 +1,10 @@
 //! The first stage of a request: buffers the bytes that a client sends, and parses them into
-//! requests. The [intake](super::intake) decides when to read. This file decides how much, so that
-//! the buffer stays within the connection's memory, and an idle connection holds almost none.
+//! requests. The connection's [`read`](super::ConnectionTask::read) decides when to read. This file
+//! decides how much, so that the buffer stays within the connection's memory, and an idle
+//! connection holds almost none.
+//!
+//! While no request can begin, bytes may go into the *backlog* instead of the buffer. That lets a
+//! client finish sending its pipeline before it reads, and shows whether a blocked one has hung up.
 
 use super::IDLE_BYTES;
 use bytes::{Bytes, BytesMut};
@@ -25,9 +29,10 @@ const _: () = assert!(SMALL_READ < world::net::FLOOR);
 /// Bytes of overhead that are counted for each piece of the backlog.
 const PIECE_BYTES: usize = 48;
 
-/// Arguments that a request may have for each key of a transaction.
+/// A request may have this many times as many arguments as a transaction may have keys.
 const ARGUMENTS: usize = 4;
-/// Each time this many bytes have arrived, the clock of an incomplete request starts again.
+/// Each time this many bytes have arrived, `incomplete_since` starts again. So the timers, which
+/// disconnect a client whose request stays incomplete, spare a long upload that makes progress.
 const PROGRESS: usize = 1 << 20;
 
 /// The result of an attempt to read.
@@ -49,8 +54,9 @@ pub(super) struct Inbox {
     buffer: BytesMut,
     /// The previous buffer, if it was small. The next request may reuse its allocation.
     spent: BytesMut,
-    /// Bytes that the buffer keeps in memory besides a long argument: requests that were taken from
-    /// it share its allocation.
+    /// The size of the allocation of `buffer`. Its `capacity` shrinks as requests are split off,
+    /// but they keep the allocation alive. This is at most [`READ_BYTES`]: a larger allocation is
+    /// for one long argument, which is counted with its request.
     block: usize,
     parser: Parser,
     /// Bytes that follow the buffer, and were read ahead while no request could begin.
@@ -58,7 +64,8 @@ pub(super) struct Inbox {
     backlog_bytes: usize,
     /// The last read brought at least [`SMALL_READ`].
     was_large_read: bool,
-    /// The last read left nothing in the socket.
+    /// The last read that had a result brought less than it asked for, so it left nothing in the
+    /// socket.
     emptied: bool,
     /// The client has closed its direction.
     closed: bool,
@@ -88,7 +95,7 @@ impl Inbox {
         self.dry
     }
 
-    /// Whether the buffer may have a complete request.
+    /// Whether the buffer has bytes that the parser has not yet found to be an incomplete request.
     pub(super) fn has_bytes(&self) -> bool {
         !self.dry && !self.buffer.is_empty()
     }
@@ -130,25 +137,30 @@ impl Inbox {
         self.emptied && self.backlog.is_empty()
     }
 
-    /// Whether the connection keeps up with its client.
+    /// Whether the connection keeps up with its client: the last bytes did not fill their read, and
+    /// a later read has found nothing. After a full read, more may still be on its way.
     pub(super) fn is_caught_up(&self) -> bool {
         self.emptied && self.silent_since().is_some()
     }
 
-    /// Whether the parser can find the next request after this error.
+    /// Whether the parser can find the next request after this error. It can skip a request with
+    /// too many arguments or too long an argument.
     pub(super) fn can_continue_after(&self, error: ProtocolError) -> bool {
         self.parser.goes_on(error)
     }
 
-    /// Skips the request that is arriving, and frees its memory. Returns false if none is arriving.
+    /// Skips the request that is arriving, if any, and frees its memory. Returns whether there was
+    /// one.
     pub(super) fn drop_request(&mut self) -> bool {
         self.parser.drop_request();
+        // Copying the unparsed bytes frees the allocation that a long argument may have got.
         (self.buffer, self.dry) = (BytesMut::from(&self.buffer[..]), false);
         self.parser.is_within_request()
     }
 
     /// Parses the next request into its words. `Ok(None)` means that it is not complete yet.
     pub(super) fn next(&mut self, capacity: Capacity) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        // The longest argument must fit into a transaction together with its key.
         let limits = Limits {
             arguments: ARGUMENTS * capacity.keys,
             argument_bytes: capacity.bytes - kv_wire::api::MAX_KEY,
@@ -179,7 +191,8 @@ impl Inbox {
         self.parser.reuse(words);
     }
 
-    /// From now on requests are only counted: [`Inbox::next`] returns them without their arguments.
+    /// From now on [`Inbox::next`] returns requests without their arguments, which takes no memory.
+    /// A connection that refuses them only has to count them, to send one error for each.
     pub(super) fn skip_requests(&mut self) {
         self.parser.skip_arguments();
         (self.buffer, self.dry) = (BytesMut::from(&self.buffer[..]), false);
@@ -194,7 +207,8 @@ impl Inbox {
     }
 
     /// Brings more bytes into the buffer, from the backlog or else from the socket. `held` is the
-    /// memory that the connection holds now. A [spare](Need::Spare) read does not wait for memory.
+    /// memory that the connection holds now. With [`Need::Spare`] the read is optional, and does
+    /// not wait for memory.
     pub(super) fn fill(
         &mut self,
         socket: &mut Stream,
@@ -217,7 +231,7 @@ impl Inbox {
             self.silent_since = None;
             FillResult::Bytes(piece.len())
         } else if self.spare() > 0 {
-            // The buffer has spare capacity, as for a long argument, so no copy is needed.
+            // The buffer has unused capacity, as for a long argument, so no copy is needed.
             let read = pin!(socket.read_buf(&mut self.buffer)).poll(cx)?;
             self.record_read(read, most)
         } else {
@@ -231,8 +245,8 @@ impl Inbox {
         Ok(filled)
     }
 
-    /// Reads into the backlog. Its first pieces are short and need no grant, so that a client that
-    /// sends little asks for no memory.
+    /// Reads into the backlog. While that is short, reads are small and reserve no memory in
+    /// advance, so a client that sends little asks for none.
     pub(super) fn read_ahead(
         &mut self,
         socket: &mut Stream,
@@ -259,8 +273,8 @@ impl Inbox {
         Ok(self.record_read(read, most))
     }
 
-    /// Reads bytes and drops them, for a closed intake. A client may not read its last replies
-    /// before it has sent everything.
+    /// Reads bytes and drops them, once the connection takes no more requests. Some clients read
+    /// their last replies only after they have sent everything.
     pub(super) fn discard(
         &mut self,
         socket: &mut Stream,
@@ -270,6 +284,7 @@ impl Inbox {
         Ok(self.record_read(read, READ_BYTES))
     }
 
+    /// Bytes of unused capacity in the buffer.
     fn spare(&self) -> usize {
         self.buffer.capacity() - self.buffer.len()
     }
@@ -305,8 +320,10 @@ impl Inbox {
         self.buffer = block;
     }
 
+    /// Adds bytes to the buffer, and returns their number.
     fn append(&mut self, bytes: &[u8]) -> usize {
         if self.buffer.capacity() == 0 && !bytes.is_empty() && self.spent.try_reclaim(bytes.len()) {
+            // The size of `spent` was not recorded, so its upper bound is counted.
             (self.buffer, self.block) = (std::mem::take(&mut self.spent), IDLE_BYTES);
         } else if self.spare() < bytes.len() {
             self.grow(bytes.len());

@@ -97,6 +97,7 @@ impl ConnectionTask<'_> {
     /// the end of its stream.
     pub(super) fn check_for_hang_up(&mut self) {
         let is_unread = self.inbox_starved || self.backlog_starved || self.backlog_full;
+        // `unread().1` says whether the end of the TCP stream follows the unread bytes.
         if is_unread && self.client.is_blocked() && self.socket.unread().1 {
             self.client.hang_up();
         }
@@ -106,7 +107,7 @@ impl ConnectionTask<'_> {
     /// changed.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         // Save the system call if the socket is known to be empty, or if the bytes could only wait
-        // for a quick burst.
+        // for a burst that has just begun.
         let may_wait = self.quick_until().is_some() && self.timers.leaving_since.is_none()
             || self.client.is_gathering() && self.has_emptied;
         if (may_wait || self.is_drained && self.inbox.is_dry())
@@ -126,6 +127,7 @@ impl ConnectionTask<'_> {
         // The end of the stream may come after the requests that follow a waiting command.
         let waits = self.client.is_blocked() || self.client.is_logging_in();
         let hides_end = waits && !self.inbox.is_dry();
+        // Read into the backlog if the client takes no replies, or to find that end.
         self.reads_ahead = self.may_read_ahead() && (self.is_stalled() || hides_end);
         let silent = self.inbox.silent_since();
         // `None` means that no read was attempted.
@@ -194,10 +196,12 @@ impl ConnectionTask<'_> {
                 {
                     self.arrived_requests = 0;
                 }
+                // For `INFO`. `note_buffers` takes the bytes of requests and those of replies.
                 let stats = &self.port.instruments.stats;
                 stats.tick(self.timers.last_active);
                 stats.received.add(bytes as u64);
                 stats.note_buffers([self.inbox.held() + self.inbox.backlog(), 0]);
+                // Each KiB counts as one unit of the work that the task may do before it yields.
                 self.turn = self.turn.saturating_sub(bytes >> 10);
                 // A client that is still sending counts as making progress. The backlog has a
                 // limit, so that does not excuse it forever.

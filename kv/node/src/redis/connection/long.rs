@@ -51,6 +51,8 @@ impl ConnectionTask<'_> {
         if fits {
             self.settle_memory(size);
         }
+        // If the reply is a listing, such as that of `KEYS`, it may have a permit for which the
+        // next listing waits. That is kept until the reply is sent.
         let turn = charge.flatten().and_then(|charge| charge.into_turn());
         self.outbox.keep_until_sent(turn);
         match output {

@@ -1,6 +1,8 @@
 //! The last stage of a request: encodes replies, and buffers them until the socket has taken them.
 //! The outbox also records for how long the client has not been reading, which the
-//! [timers](super::timers) act on, and tells each pop when its reply has begun to leave.
+//! [timers](super::timers) act on, and tells each pop when its reply has begun to leave. A [`Pop`]
+//! stands for the elements that a command such as `LPOP` has taken, which go back if the reply
+//! never leaves.
 
 use super::{IDLE_BYTES, IDLE_CAPACITY};
 use bytes::{Buf, BytesMut};
@@ -68,7 +70,8 @@ pub(super) struct Outbox {
     /// The pops whose replies have not begun to leave, each with the offset of its reply in `out`.
     /// Dropping a pop puts its elements back.
     pops: VecDeque<(usize, Pop)>,
-    /// The [turn](world::account::Charge::into_turn) of a listing in `out`.
+    /// The [permit](world::account::Charge::into_turn) of a listing in `out`, such as the reply to
+    /// `KEYS`. The next listing waits for it.
     listing_turn: Option<OwnedSemaphorePermit>,
 }
 
@@ -118,7 +121,7 @@ impl Outbox {
         self.withheld
     }
 
-    /// Moves up to `most` withheld replies into the buffer that is sent.
+    /// Moves up to `most` withheld replies into the buffer that is sent. `usize::MAX` moves all.
     pub(super) fn release(&mut self, most: usize) {
         let Some(WithheldReplies { count, has_ok, .. }) = self.withheld.take() else {
             return;
@@ -143,7 +146,7 @@ impl Outbox {
         self.pops.extend(pop.map(|pop| (self.out.len(), pop)));
     }
 
-    /// Keeps the listing turn of the next reply until the outbox is empty again.
+    /// Keeps the next reply's permit for listings, if it has one, until the outbox is empty again.
     pub(super) fn keep_until_sent(&mut self, turn: Option<OwnedSemaphorePermit>) {
         self.listing_turn = turn;
     }

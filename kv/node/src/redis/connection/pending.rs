@@ -134,7 +134,7 @@ impl PendingCommands {
         }
     }
 
-    /// Starts as many writes as fit into one step, unless something runs or the replies in
+    /// Starts as many writes as fit into one log entry, unless something runs or the replies in
     /// `completed` are large. Returns whether it has started any.
     fn start_writes(&mut self, client: &ClientState, completed: &VecDeque<Completion>) -> bool {
         if !self.running.is_empty()
@@ -143,6 +143,7 @@ impl PendingCommands {
         {
             return false;
         }
+        // `add` sums up the writes, and returns false for the first that does not fit.
         let mut run = RunSize::default();
         let fits = |slot: &&WriteSlot| match slot {
             WriteSlot::Write(write) => run.add(&write.ops),

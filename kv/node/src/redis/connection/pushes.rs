@@ -14,10 +14,12 @@ impl ConnectionTask<'_> {
     /// Puts the next lines of `MONITOR` into the outbox, once all earlier output is sent. Returns
     /// false if the connection must end, because it has fallen behind or lost its right.
     pub(super) fn deliver_monitor_lines(&mut self, cx: &mut Context<'_>) -> bool {
+        // This feed is the queue of a monitor's lines, and no feed of a shard.
         let Some(feed) = self.client.feed() else {
             return true;
         };
         let has_room = self.is_answered() && self.timers.leaving_since.is_none();
+        // Asking for 0 bytes takes no line, but still shows whether the monitor has fallen behind.
         match feed.poll(if has_room { BATCH } else { 0 }, cx) {
             Poll::Ready(Some(_)) if !self.client.may_monitor() => return false,
             Poll::Ready(Some(lines)) => {
@@ -44,6 +46,7 @@ impl ConnectionTask<'_> {
             && self.takes_reply()
             && let Some(message) = self.client.next_invalidation()
         {
+            // `None`: the message comes without a memory charge.
             self.queue_output((message, None));
         }
     }

@@ -66,8 +66,10 @@ impl ConnectionTask<'_> {
     pub(super) fn queue_output(&mut self, output: LongReply) {
         let is_short = output.0.size() <= Threshold::LongReply.get();
         match output {
+            // `keep_alive` has put this reply into the outbox in advance.
             (Output::Reply(_), _) if self.anticipated_replies > 0 => self.anticipated_replies -= 1,
-            // `keep_alive` sends these later, in case the transaction is slow.
+            // `keep_alive` sends these later, in case the transaction is slow. `false` selects
+            // `QUEUED`, and not `OK`.
             (Output::Reply(Reply::Simple(text)), _)
                 if text == QUEUED && self.client.is_in_transaction() =>
             {
@@ -101,6 +103,7 @@ impl ConnectionTask<'_> {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         let (keep, stats) = (self.bytes_to_hold_back(), &self.port.instruments.stats);
+        // For `INFO`. It takes the bytes of requests and those of replies.
         stats.note_buffers([0, self.outbox.held()]);
         let written = self.outbox.write(self.socket, keep, cx)?;
         if written > 0 {

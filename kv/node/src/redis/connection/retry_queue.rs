@@ -4,7 +4,7 @@
 //!
 //! A subscriber's requests are also parsed ahead into the queue. Clients such as redis-py send one
 //! `SUBSCRIBE` after the other, and publish without awaiting a confirmation. So publishers must
-//! know of a `SUBSCRIBE` that has not begun.
+//! know of a `SUBSCRIBE` that has not begun: it is *announced* to them when it enters the queue.
 
 use super::{COMMAND_BYTES, ConnectionTask};
 use crate::redis::client_state::{ClientState, Phase};

@@ -2,6 +2,12 @@
 //! gone, and when to close it because the server stops, is cut off from the cluster or has stalled.
 //! Before the task sleeps, [`ConnectionTask::poll`] checks the timers and sets the alarm.
 //!
+//! A *stall of the server* is a time in which its whole process [stood
+//! still](crate::redis::stalls). A connection that has lasted through a long one is *stale*.
+//! [`STALL`], [`STALL_FULL`] and `is_stalled` are about something else: a client that takes no
+//! replies. A *leaving* connection is one that is to end, and a *stream* is the client's TCP
+//! stream.
+//!
 //! # Closing a connection that is in use
 //!
 //! A client that loses its connection sends its last pipeline again, whole. The protocol does not
@@ -141,6 +147,7 @@ impl ConnectionTask<'_> {
     /// Whether the client has reset the connection without a read having shown it. That happens if
     /// the reset follows requests that wait for a long command, or follows the end of the stream.
     pub(super) fn is_reset(&self) -> bool {
+        // A socket that was reset has no peer address any more.
         !self.is_drained
             && self.is_under_way()
             && self.timers.last_active.elapsed() >= UNREAD
@@ -177,6 +184,7 @@ impl ConnectionTask<'_> {
             || self.port.shared.stalls.is_recent()
             || (self.inbox.silent_since())
                 .is_some_and(|since| since.elapsed() >= departure::WAITING_AFTER);
+        // `unread().1` says whether the end of the stream follows the unread bytes.
         has_waited && (self.inbox.is_closed() || self.socket.unread().1)
     }
 
@@ -326,7 +334,8 @@ impl ConnectionTask<'_> {
     }
 
     /// The time for which a blocked client may hold memory that others need. It also bounds the
-    /// time between two checks of that client. Both together are less than those others wait.
+    /// time between two checks of that client. So the memory is freed within half a timeout, before
+    /// those who wait for it give up.
     fn blocked_memory_grace(&self) -> Duration {
         self.port.context.timeout() / 4
     }
@@ -366,6 +375,7 @@ impl ConnectionTask<'_> {
         let contended = self.is_contended();
         let limit = if contended { SLOW_CONTENDED } else { SLOW };
         let allowed = if contended { FLOOR } else { READ_BYTES };
+        // A request has arrived only in part, and holds memory.
         let half = self.inbox.held() > allowed && has_lasted(self.inbox.incomplete_since(), limit);
         let hoards = contended && has_lasted(self.timers.hoarding_since, SLOW);
         let unfinished = (half || hoards) && self.timers.last_read_pause.elapsed() >= GRACE;
