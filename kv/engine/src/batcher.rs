@@ -1,5 +1,6 @@
 //! Adaptive batching: collects what many tasks have for one destination, and sends it in one
-//! request. Shared entries, shared queries and forwarded jobs are all built on [`Batcher`].
+//! request. Shared entries, shared queries and forwarded jobs are all built on [`Batcher`]. A
+//! *batch* here is the items of one request, and an item's *owner* is the task that has added it.
 //!
 //! Normally one request is in flight, and all that arrives meanwhile goes into the next. So a lone
 //! item waits for nothing, and the more items there are, the fewer requests each one costs. A crowd

@@ -3,8 +3,10 @@
 //! of `Cluster`, which finds the leaders, sends the requests and retries them. The Rust client also
 //! calls some of these methods directly.
 //!
-//! Reads are sent from the caller's own task. Writes and steps go through [`Writers`], which
-//! numbers them in sessions, so that a retry is idempotent.
+//! Reads are sent from the caller's own task. Writes go through [`Writers`], which numbers them in
+//! sessions, so that a retry is idempotent. A *plain write* has operations on one shard, and waits
+//! if a key is locked. A *step* is any other request that is numbered and becomes one log entry,
+//! such as the shared writes of many connections, a lock or a commit.
 //!
 //! This file has the handle and its settings. The methods are in the submodules:
 //!
@@ -12,7 +14,8 @@
 //! - `compute` and `locked` run transactions. Both use `coordinator` for two-phase locking.
 //! - `unlocked` reads keys of several groups optimistically, without locks.
 //! - `lock_queue` and `places` wait for keys that other transactions have locked.
-//! - `reader` and `fanout` follow feeds, for watches, Pub/Sub and client-side caching.
+//! - `reader` and `fanout` follow *feeds*, the shards' queues of events, for Pub/Sub, client-side
+//!   caching and the Rust client's watches. These are unrelated to `WATCH`.
 
 mod admission;
 mod cleanup;
@@ -132,10 +135,12 @@ pub struct Cluster {
     command_ms: u32,
     /// The lock queue priority of the command that this handle serves, if it serves one.
     priority: Option<Priority>,
-    /// The pops in the transaction that this handle coordinates, if there are any.
+    /// The [pops](crate::pops), such as `LPOP`, in the transaction that this handle coordinates, if
+    /// there are any.
     pops: Option<pops::ComputedPops>,
-    /// The caller's in-doubt writes. Published messages are added to them if they are still unsent
-    /// when their commit has to be acknowledged.
+    /// The caller's in-doubt writes, which may still take effect, and for which its later writes
+    /// wait. Published messages are added to them if they are still unsent when their commit has to
+    /// be acknowledged.
     in_doubt: Option<Arc<InDoubtWrites>>,
 }
 
@@ -151,12 +156,14 @@ struct Inner {
     steps: Writers<RevocableStep>,
     /// The sessions in which jobs are forwarded to batch leaders.
     jobs: Writers<JobsPayload>,
+    /// Turns the priority of a command into its rank in the lock queues of all leaders.
     tickets: TicketClock,
     /// The inbox of the cleanup task, which is started on first use.
     cleanups: OnceLock<cleanup::Inbox>,
     account: Account,
     gate: Gate,
-    /// Has one permit for each heavy computation that may be under way.
+    /// Has one permit for each *heavy* computation that may be under way: one that has outgrown the
+    /// small limits on work and fetched bytes with which it began.
     heavy_permits: Arc<Semaphore>,
     /// Has one permit for each key that large transactions may have together, to bound their
     /// memory.
@@ -187,6 +194,7 @@ impl Cluster {
             ..hello()
         };
         let router = Router::new(controllers.clone(), limits, hello, server);
+        // `|| 0`: without a server there is no group of its own whose level would count.
         let own_level = || Arc::new(ClusterLevel::new(router.ctrlers().clone(), || 0));
         let inner = Arc::new(Inner {
             level: level.unwrap_or_else(own_level),
@@ -271,7 +279,8 @@ impl Cluster {
         &self.inner.gate
     }
 
-    /// The [margin](overload::margin) of a write that is sent now.
+    /// The time that a write must have left to be sent now. It
+    /// [grows under overload](overload::margin).
     pub(crate) fn margin(&self) -> Duration {
         let timeout = Duration::from_millis(self.command_ms.into());
         let needed = self.time_for_a_write();

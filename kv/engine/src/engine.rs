@@ -1,10 +1,21 @@
 //! The entry point for all commands on keys: [`Engine`], and the [`Caller`] for whom it works.
 //!
-//! A Redis connection first offers a command to a [`Burst`], which is all that most commands need.
-//! Any other command, and any that a burst has not executed, goes to [`Engine::execute`] as
-//! [`Work`]. Each kind of work describes itself to [`route`](crate::route), and makes the attempts
-//! that the [retry loop](crate::retry_loop) asks for. The modules below add the methods of
-//! [`Context`].
+//! A Redis connection first offers a command to a [`Burst`]: consecutive commands that go to one
+//! group together. That is all that most commands need. Any other command, and any that a burst has
+//! not executed, goes to [`Engine::execute`] as [`Work`]. Its
+//! [`WorkShape`](crate::route::WorkShape) decides which route it takes, and the
+//! [retry loop](crate::retry_loop) tries further routes if that one fails.
+//!
+//! The submodules have the kinds of work, and the methods of [`Context`]:
+//!
+//! - `burst` collects a burst and sends it, and `sent` awaits its results.
+//! - `read` executes one read, and `reads` a pipeline of them. `together` reads a pipeline's keys
+//!   in several shards as one snapshot.
+//! - `writes` executes writes. `shape` classifies them for routing, `admission` delays them under
+//!   overload, and `in_doubt` has the earlier ones whose outcome is unknown.
+//! - `parts` splits a command on many keys by shard. `scans` scans and flushes whole shards.
+//! - `calls` makes any call to the [`Cluster`] within the command's time.
+//! - `port` hides the differences between the two Redis ports and the Rust client.
 
 mod admission;
 mod burst;
@@ -23,10 +34,12 @@ mod writes;
 pub use burst::{Burst, JoinResult, RunSize};
 pub(crate) use in_doubt::InDoubtWrite;
 pub use in_doubt::InDoubtWrites;
+// `are_spread` and `one_slot` check whether keys are in one hash slot.
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;
 pub use reads::Reads;
 pub use sent::{BurstResult, BurstResults, SentBurst};
+// A `TentativeWrite` takes effect only if there is memory for its reply.
 pub use writes::{TentativeWrite, Write, Writes};
 
 use crate::cluster::Cluster;
@@ -44,12 +57,17 @@ use std::sync::{Arc, OnceLock};
 /// commands share log entries, queries and transaction batches.
 pub struct Engine {
     cluster: Cluster,
-    /// The replica of the server in which the engine runs. `None` in the Rust client.
+    /// The replica of the server in which the engine runs. It executes the commands of the cluster
+    /// port, which are redirected and not forwarded. `None` in the Rust client.
     own_group: Option<Arc<dyn OwnGroup>>,
+    /// The writes that wait for their group's next shared log entry.
     entries: Entries,
+    /// The reads and scripts that wait for their group's next shared query.
     queries: Queries,
+    /// Executes the scripts, transactions and other commands that may need locks.
     jobs: Jobs,
-    /// A counter of the pipelines that alternate between groups: each holds a clone.
+    /// Counts the pipelines whose writes alternate between groups: each holds a clone. While they
+    /// are few, each is committed as one transaction. Many do better by sharing log entries.
     spread_pipelines: Arc<()>,
     /// The number of shards, once the controllers have reported it. It never changes.
     shards: OnceLock<u32>,
@@ -57,11 +75,12 @@ pub struct Engine {
 
 /// The sender of a command: a Redis connection, or a call of the Rust client.
 pub struct Caller {
-    /// The port on which the command has arrived.
+    /// The Redis port on which the command has arrived, or [`Port::Library`] for the Rust client.
     pub port: Port,
     /// The time that the command has.
     pub time: CommandTime,
-    /// Earlier writes of this connection whose outcome is unknown. Later writes wait for them.
+    /// Earlier writes of this connection whose outcome is unknown. Later writes wait until these
+    /// have taken effect or never will, and so cannot overtake them.
     pub in_doubt: Arc<InDoubtWrites>,
     /// Identifies the client's address. Under overload, admission control lets clients take turns.
     pub client: u64,
@@ -86,15 +105,18 @@ pub trait Work {
     fn execute(self, context: Context<'_>) -> impl Future<Output = Self::Done> + Send;
 }
 
-/// Consecutive jobs whose keys are not all known in advance, such as scripts. The result covers the
-/// first jobs, and at least one. The caller submits the others again.
+/// Consecutive *programs*: jobs whose keys are not all known in advance, such as a script, or a
+/// `MULTI` with scripts. The result covers the first jobs, and at least one. The caller submits the
+/// others again.
 pub struct Programs<I>(pub I);
 
 impl<I: Iterator<Item = Arc<dyn Job>> + Send> Work for Programs<I> {
     type Done = Vec<Result<Vec<Outcome>, Failure>>;
 
     async fn execute(self, context: Context<'_>) -> Self::Done {
+        // `settle` waits for the caller's in-doubt writes, which the jobs must not overtake.
         match context.settle().await {
+            // `&[]`: the jobs may need any shard. `false`: they have not run into a lock yet.
             Ok(()) => context.execute_jobs(self.0, &[], false).await,
             Err(failure) => vec![Err(failure)],
         }

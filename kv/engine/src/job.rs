@@ -42,8 +42,9 @@ pub trait Job: Send + Sync {
     /// The kind of work that the job is, for routing.
     fn kind(&self) -> Kind;
 
-    /// The keys that the job names, by shard, in a cluster with this number of shards. Where it
-    /// cannot tell what it does with them, it uses `unknown` as the claim.
+    /// The job's *claims*: the keys that it names in each shard, and what it needs of them, in a
+    /// cluster with this number of shards. `unknown` is the template of a claim if the job cannot
+    /// tell what it does with its keys.
     fn claims(&self, shards: u32, unknown: &Claim) -> Claims;
 
     /// Whether the job may store data that its claims do not show.
@@ -140,8 +141,10 @@ impl Job for PlainJob {
     }
 
     fn encode(&self, _: bool) -> Bytes {
+        // A step of a program is one of its commands, and not a log entry.
         let steps = self.ops.iter().map(|op| EncodedStep::Op(Cow::Borrowed(op)));
         encode(&EncodedProgram {
+            // No rights restrict the operations at the other server.
             grants: None,
             level: kv_redis::level::NEWEST,
             steps: steps.collect(),

@@ -33,8 +33,8 @@ pub trait LocalServer: Send + Sync {
         None
     }
 
-    /// Answers a request as the server's port would. Writes keep the order in which their futures
-    /// are first polled.
+    /// Answers a request as the server's port would. `deadline` is the time that is left for it.
+    /// Writes keep the order in which their futures are first polled.
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response>;
 }
 
@@ -76,7 +76,8 @@ pub trait OwnGroup: Send + Sync {
         time: Duration,
     ) -> Boxed<'_, Result<StepReply, Failure>>;
 
-    /// Answers questions from this member's state, whether it leads or not.
+    /// Answers the reads, scans and scripts of a shared query from this member's state, whether it
+    /// leads or not.
     fn answer(&self, questions: Questions, time: Duration) -> Boxed<'_, Response>;
 
     /// Proposes a write. After a temporary refusal, it waits and proposes the write again.

@@ -5,6 +5,9 @@
 //! all others at once. After a refusal it releases everything, and waits in the lock queues of all
 //! its groups. When it locks *in order*, it waits for a shard while it holds only lower ones.
 //! Neither lets transactions wait for each other in a cycle, so there are no deadlocks.
+//!
+//! A shard *refuses* if another transaction holds one of the keys, or is ahead in its lock queue. A
+//! waiter has its *turn* once neither is so. A *step* is one request for locks.
 
 use ctrler_client::config::ShardId;
 use kv_wire::txn::TxnId;
@@ -71,8 +74,9 @@ impl LockingState {
         }
     }
 
-    /// The shards that the next steps may lock. In order, they end before a shard that has refused.
-    /// After a wait they are only one shard, because the turn was given for that one alone.
+    /// The shards that the next steps may lock. These are all that are missing, unless the
+    /// transaction locks in order. Then they are those below a shard that has refused, or after a
+    /// wait only the lowest, because the turn was given for that one alone.
     pub fn reach(&self) -> impl Iterator<Item = ShardId> {
         let (end, most) = match (self.is_in_order, self.has_waited) {
             (false, _) => (None, usize::MAX),

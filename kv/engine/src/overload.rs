@@ -2,8 +2,9 @@
 //! refuses work when a server is overloaded.
 //!
 //! A shared entry or query asks for admission once for all its commands. A write that goes alone
-//! asks for itself, and a job sequence asks before its first attempt. The later steps of a
-//! transaction never ask, because two servers could then wait for each other.
+//! asks for itself, and the consecutive jobs of a connection ask together, before their first
+//! attempt. The later steps of a transaction never ask, because two servers could then wait for
+//! each other.
 
 use crate::failure::Failure;
 use kv_thresholds::Threshold;
@@ -15,8 +16,8 @@ use world::clock::{Duration, Instant, now};
 /// The target latency of admitted work is the command timeout divided by this.
 pub(crate) const TARGET: u32 = 8;
 
-/// The lowest admission limit for [`Work::Copies`]. A single such write can take all the work that
-/// a log entry may do.
+/// The lowest admission limit for [`Work::Copies`]: writes such as `COPY` and `BITOP`, whose size
+/// says nothing of their work. A single such write can take all the work that a log entry may do.
 pub(crate) const LEAST_COPIES: usize = 8;
 
 /// The time that a write must have left to be sent for the first time. Under overload answers are
@@ -73,6 +74,8 @@ pub(crate) fn request(
     };
     Request {
         class,
+        // Flows take turns while they wait. All work is of one flow, unless the caller sets
+        // another.
         flow: 0,
         commands,
         weight: commands,

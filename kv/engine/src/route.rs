@@ -6,6 +6,10 @@
 //!
 //! Nothing here is about safety: after every [`RetryReason`] the work has had no effect. An unknown
 //! outcome is not a retry reason, and such a write is never sent again under a new sequence number.
+//!
+//! A *transaction batch* executes the waiting jobs on contended keys as one transaction. Servers
+//! forward such jobs to one *batch leader*, and remember it for each key as a *leader hint*. A job
+//! is *heavy* if it needs more time or memory than it gets while other jobs wait for it.
 
 use ctrler_client::config::ShardId;
 use kv_wire::step::Obstacle;
@@ -38,8 +42,8 @@ pub enum Route {
     /// In a local batch, with the heavy jobs that have the same first key. There the job may use
     /// all its time and memory.
     Heavy,
-    /// As a transaction of its own, in as many log entries as it needs, and beside the server's
-    /// other work.
+    /// As a transaction of its own, in as many log entries as it needs. A large one runs on other
+    /// threads, so that the server's other work goes on.
     Staged,
     /// As one request for each shard. A read is validated afterwards, and a `DEL` is not atomic.
     Parts,
@@ -142,7 +146,8 @@ pub enum RetryReason {
     Split,
     /// The work is too expensive to execute while other work waits for it.
     Heavy,
-    /// The reply is too long for a receipt.
+    /// The reply is too long for a *receipt*, in which a batch's commit stores the replies to
+    /// forwarded jobs.
     Long,
     /// A key has changed since it was read.
     Changed,

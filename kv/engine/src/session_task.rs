@@ -2,7 +2,8 @@
 //!
 //! [`WriteSession`] is a state machine that decides what to send. This task takes writes from
 //! `writers.rs`, sends the session's requests where the [`Router`] says, feeds the answers back,
-//! and pauses after a failure.
+//! and pauses after a failure. The session is *halted* during that pause, and then sends all
+//! unanswered writes again, in a new *epoch*.
 
 use crate::answer::{Answer, RouteError};
 use crate::router::{self, Destination, Router};
@@ -120,7 +121,8 @@ pub async fn run<P: Payload>(
                 if let Some(finished) = finished {
                     task.handle_answer(finished);
                 }
-                // Takes everything that is ready before it sends again: one wake-up, one batch.
+                // Takes all answers that are ready before it sends again, so that the next writes
+                // leave together.
                 while let Some(Some(finished)) = ready(task.calls.next()).await {
                     task.handle_answer(finished);
                 }
@@ -166,8 +168,9 @@ impl<P: Payload> SessionTask<P> {
                 {
                     self.session.expire("the session was idle for too long");
                 }
-                // Old failures lengthen attempts, so one silent member could take all the time of
-                // the first write after an outage.
+                // Each failure in a row lengthens the timeout of an attempt. If old failures
+                // counted, one silent member could take all the time of the first write after an
+                // outage.
                 if self.session.is_idle() && self.used.elapsed() > router::MEMORY {
                     self.session.forget_failures();
                 }
@@ -236,8 +239,9 @@ impl<P: Payload> SessionTask<P> {
     /// the connection, or the local server, in that order.
     fn call(&mut self, call: Call, destination: Destination, request: Request) {
         let router = self.router.clone();
-        // Failures lengthen an attempt. One for which no caller waits only settles a withdrawn
-        // write, and must not still be in flight when the next caller comes.
+        // Failures lengthen an attempt's timeout. If no caller waits, the attempt only finds out
+        // the outcome of a write that was given up. It then gets the shortest timeout, so that it
+        // is over when the next caller comes.
         let failures = match call {
             Call::Write(..) if self.session.is_idle() => 0,
             _ => self.session.failures(),

@@ -1,14 +1,16 @@
 //! How long commands wait for other servers. Each Redis connection has one [`Timeouts`], and each
-//! command a [`CommandTime`], from which the engine gets a [`StepDeadline`] before every wait.
+//! command a [`CommandTime`], from which the engine gets a [`StepDeadline`] before every wait. A
+//! *step* here is any one such wait, also for a read. It need not be a log entry.
 //!
-//! A client that gets no reply sends its command again, and the server cannot tell that from a new
-//! command. So every reply, also the last of a pipeline, should come before clients give up. The
-//! *spare time* in these rules is a small fraction of the timeout.
+//! A client that hears nothing for some seconds sends its command again, and the server cannot tell
+//! that from a new command. So each reply of a pipeline should follow the one before it sooner than
+//! clients give up. The *spare time* in these rules is an eighth of the timeout.
 //!
 //! - A command has the timeout, counted from the reply before it. A command that takes many steps
 //!   continues beyond that while each step is answered within the spare time.
-//! - If the first replies to a transaction are held back, its timeout counts from the last of them.
-//! - A client that is known to wait longer has `EXTENDED` timeouts for each command.
+//! - A connection may hold back a transaction's `QUEUED` replies, and send them one by one so that
+//!   its client does not give up. The timeout of the `EXEC` then counts from the last of them.
+//! - A client that is known to wait longer has three times the timeout for each command.
 //! - Once a command has run out of time, the commands pipelined after it do not wait for the same
 //!   [`WaitTarget`] again. For other targets they have the spare time.
 //! - Once the spare time has run out too, they wait for nothing.
@@ -25,23 +27,24 @@ use world::sync::lock;
 /// shard's move. With the spare time it is still less than the 5 s after which common clients give
 /// up.
 pub const TIMEOUT: Duration = Duration::from_secs(4);
-/// With less time than this left, no write is sent.
+/// Less time than this is not worth another request. A command with so little left joins no shared
+/// entry or query, and is not retried after a request that it shared has timed out.
 pub(crate) const LEAST_TIME: Duration = Duration::from_millis(50);
 /// The spare time is the timeout divided by this.
 const SPARE: u32 = 8;
-/// The number of timeouts that a command has after [`Timeouts::extend`].
+/// The factor by which [`Timeouts::extend`] multiplies the timeout.
 const EXTENDED: u32 = 3;
 
 /// What a command waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitTarget {
-    /// The server's first configuration.
+    /// The controllers, until they have sent this process its first configuration.
     Controllers,
     /// A group, on the proxy port. `None`: no group has the shard.
     Group(Option<GroupId>),
-    /// Every group.
+    /// Several groups, or groups that are not known in advance.
     AllGroups,
-    /// A shard, on the cluster port.
+    /// A shard at this server's own replica, which executes the commands of the cluster port.
     Shard(ShardId),
     /// Memory for a long reply.
     Memory,
@@ -67,7 +70,8 @@ struct OverdueCommands {
     since: Instant,
     /// What the commands waited for: at most one target for each command that was under way.
     targets: BTreeSet<WaitTarget>,
-    /// A step that had only the spare time has run out of time too.
+    /// A step that had only the spare time has run out of time too, so later steps fail at once,
+    /// whatever their target.
     spent: bool,
 }
 
@@ -91,7 +95,8 @@ impl Timeouts {
         })
     }
 
-    /// Gives each command `EXTENDED` timeouts, for a client that is known to wait so long.
+    /// Triples the timeout for the rest of the connection's life, for a client that is known to
+    /// wait so long.
     pub fn extend(&self) {
         lock(&self.state).is_extended = true;
     }
@@ -112,8 +117,8 @@ impl Timeouts {
     /// step must fail without waiting, because earlier commands have used up the time.
     pub fn allow(self: &Arc<Self>, began: Instant, target: WaitTarget) -> Option<StepDeadline> {
         let mut state = lock(&self.state);
-        // A connection that many tasks of a client share may never catch up, so the record of
-        // overdue commands also expires.
+        // A client that multiplexes many tasks on one connection may always have commands under
+        // way. It then never catches up, so the record of overdue commands also expires.
         state
             .overdue
             .take_if(|overdue| overdue.since.elapsed() > self.timeout);
@@ -122,6 +127,7 @@ impl Timeouts {
             self.timeout / SPARE,
         );
         let whole = self.timeout * if state.is_extended { EXTENDED } else { 1 };
+        // The new `spare` is a flag: whether the step gets only the spare time.
         let (until, spare) = match &state.overdue {
             Some(overdue) if overdue.spent || overdue.targets.contains(&target) => return None,
             Some(_) => (since + spare, true),
@@ -147,17 +153,20 @@ pub enum CommandTime {
         timeouts: Arc<Timeouts>,
         /// When the command began.
         at: Instant,
-        /// The client gets other replies until this moment, so the timeout counts from there.
+        /// The moment until which held-back `QUEUED` replies keep the client from giving up. The
+        /// timeout counts from there.
         kept_waiting: Option<Instant>,
     },
     /// The command belongs to no connection, and each of its steps has this timeout.
     PerStep(Duration),
-    /// The command is a call of the Rust client, with this deadline and this priority.
+    /// The command is a call of the Rust client, with this deadline, and this priority in lock
+    /// queues.
     Until(Instant, Priority),
 }
 
 impl CommandTime {
-    /// How long the command may wait for other servers.
+    /// The command's plain timeout, without any extension, or the time left for a call of the Rust
+    /// client. Shorter waits are fractions of it. Deadlines come from [`CommandTime::allow`].
     pub fn timeout(&self) -> Duration {
         match self {
             CommandTime::OfConnection { timeouts, .. } => timeouts.timeout,

@@ -7,7 +7,8 @@
 //! whose timeout has passed knows which it was.
 //!
 //! A request for locks that is given up after it was sent is *withdrawn*. The session then goes on
-//! until its sequence number is settled, and the result goes to whoever releases the locks.
+//! until it knows whether the request was executed, and the result goes to whoever releases the
+//! locks.
 
 use crate::failure::Failure;
 use kv_wire::api::Outcome;
@@ -53,8 +54,8 @@ pub struct WriteTime {
     pub began: Instant,
     /// After this moment, the write is sent only if an earlier attempt may have had an effect.
     pub latest_start: Instant,
-    /// When the caller gives up. The session checks this too, because after a stall of the process
-    /// its task may run before the caller does.
+    /// When the caller gives up. The session checks this too, because if the whole process was
+    /// suspended, its task may wake before the caller does.
     pub deadline: Instant,
 }
 

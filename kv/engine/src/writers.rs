@@ -49,6 +49,7 @@ impl<P: Payload> Writers<P> {
         let writer = self.writer(session_key);
         let (pending, mut waiter) = write_handle::pair(time, on_withdrawal);
         let mut left = time.deadline.saturating_duration_since(now());
+        // A fault that only the simulation injects.
         if world::perhaps!("write: its time runs out") {
             left /= 500 + world::random::random_u64() as u32 % 4000;
         }

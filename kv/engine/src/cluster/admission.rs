@@ -17,8 +17,8 @@ const TOTAL_KEYS: usize = 8 << 10;
 /// The most keys that one transaction counts for. Its further keys are not counted, since a large
 /// one works on them slice by slice.
 const MAX_COUNTED_KEYS: usize = 2 << 10;
-/// The most admitted transactions that lock in slices. They may take minutes, so they leave room
-/// for at least one other.
+/// The most admitted transactions that lock in *slices*, because one log entry cannot take their
+/// keys. They may take minutes, so they leave room for at least one other.
 const MAX_SLICED: usize = TOTAL_KEYS / MAX_COUNTED_KEYS - 1;
 
 /// Lets a transaction run until this is dropped. The members are its place among the sliced

@@ -4,10 +4,15 @@
 //! [`Cluster::transact`] is the entry. It has a [`Coordinator`] lock the declared keys and load
 //! them into a [`Workspace`], executes the computation on that, and commits the changes.
 //!
-//! A workspace begins with only short strings and the heads of collections. An execution that needs
-//! a missing page, an undeclared key or more memory is discarded. What was missing is fetched, and
+//! A workspace begins with only short strings and the *heads* of collections, the roots of their
+//! trees. The other nodes, and the blocks of long strings, are *pages*. An execution that needs a
+//! missing page, an undeclared key or more memory is discarded. What was missing is fetched, and
 //! the computation is executed again from the start. Reads without locks use the same loop, through
 //! [`Cluster::run_job`].
+//!
+//! A computation begins as a *light* one, with small limits on its work and on the bytes that it
+//! fetches. If it outgrows them, it starts over as a *heavy* one, of which only a few run at a
+//! time. A `job` in this file is any [`Computation`].
 
 use super::Cluster;
 use super::coordinator::Coordinator;
@@ -122,8 +127,8 @@ impl Cluster {
     }
 
     /// Executes a computation on copies of the `clean` workspace, and adds the pages that it misses
-    /// to that workspace, until an execution is complete or needs further keys. For `blocks`, see
-    /// [`Options::blocks`].
+    /// to that workspace, until an execution is complete or needs further keys. With `blocks`, even
+    /// a light execution runs on another thread.
     #[inline(never)]
     pub(super) fn run_job<'a>(
         &'a self,
@@ -154,6 +159,7 @@ impl Cluster {
         loop {
             let is_heavy = clean.is_heavy;
             if is_heavy {
+                // From now on the transaction counts as large: progress extends its deadline.
                 txn_deadline.lengthen().await;
             }
             // The transaction that has overdrawn the account needs no permit, because the holders
@@ -288,6 +294,7 @@ impl Cluster {
                     .await
                     .ok()??;
                 workspace.extend(more);
+                // `true`: a script may compute for long, so it runs on another thread.
                 let ExecutionResult::MissingKeys(keys) = cluster
                     .run_job(&mut workspace, &mut memory, job, true, &txn_deadline)
                     .await
@@ -296,6 +303,7 @@ impl Cluster {
                     break;
                 };
                 let (mut all_claims, mut next) = (claims.clone(), Claims::new());
+                // `true` below: the value of each new key is fetched.
                 for key in keys {
                     for claims in [&mut all_claims, &mut next] {
                         let claim = claims.entry(slot::shard(&key, shards));
@@ -330,6 +338,7 @@ impl Cluster {
             txn_deadline.lengthen().await;
         }
         let computing = self.coordination(claims, erased(&job), options, txn_deadline.clone());
+        // Once it is large, the transaction is polled on other threads, so other tasks go on.
         let result = apart(computing, move || txn_deadline.is_long()).await;
         result.map(restored)
     }
@@ -386,6 +395,8 @@ impl Cluster {
                 };
                 // Pages of keys that have not changed need not be fetched again.
                 clean.inherit(earlier);
+                // A script that fails at each missing key would find only one per execution. So
+                // missing keys now get made-up states, with which it goes on to find more.
                 if searches >= Threshold::FewSearches.get() {
                     clean.guess_keys();
                 }

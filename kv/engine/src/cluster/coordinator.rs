@@ -12,6 +12,11 @@
 //!
 //! An *attempt* lasts from the first lock to the commit or the release. A transaction may need
 //! several attempts, each with a new [`TxnId`]. `kv/docs/internals.md` has the protocol.
+//!
+//! A *claim* is the keys to lock in one shard, and a *step* is a request that becomes one log
+//! entry. A large transaction locks in *slices*, each of as many keys as one step may have, and
+//! *stages* its changes: the shards store them before the commit. A *heartbeat* here renews the
+//! record, and is not Raft's.
 
 mod ending;
 mod lock_layout;
@@ -95,7 +100,8 @@ pub(super) struct Coordinator<'a> {
     key_permits: Option<OwnedSemaphorePermit>,
     /// The task that renews the record in the background, once the attempt has one.
     heartbeat: OnceLock<Heartbeat>,
-    /// The places in lock queues. Their name is also the secret in each attempt's id.
+    /// The transaction's entries in the leaders' lock queues. Their name is also the *secret* in
+    /// each attempt's id: a random number, without which nobody else can end the transaction.
     places: Arc<QueuePlaces>,
     held: HeldLocks,
     locking: LockingState,
@@ -184,6 +190,7 @@ impl<'a> Coordinator<'a> {
         let (mut failures, mut first_failure) = (0, None);
         loop {
             self.choose_locking_mode().await?;
+            // `reserve(true)` may wait for memory, since no lock is held here.
             if self.key_permits.is_none() {
                 if !self.await_admission().await || !self.reserve(true).await {
                     let why = "other large transactions took all the time";
@@ -291,6 +298,7 @@ impl<'a> Coordinator<'a> {
             };
             self.shard_reads.extend(shard_reads);
         }
+        // A key may have expired between the locks of two shards.
         if self.lock_times.begins_anew(&self.shard_reads) {
             return Ok(None);
         }
@@ -302,6 +310,7 @@ impl<'a> Coordinator<'a> {
         // The states of many keys are moved and not cloned. They are needed again only if the
         // transaction widens, and a second copy costs more than reading them again then.
         let hand_over = |(shard, shard_read): (&ShardId, &mut ShardRead)| {
+            // A shard is *listed* once it has taken a slice, and keeps its locks in a list.
             let key_states = match self.lock_layout.is_listed(*shard) {
                 true => std::mem::take(&mut shard_read.key_states),
                 false => shard_read.key_states.clone(),
@@ -361,6 +370,7 @@ impl<'a> Coordinator<'a> {
             keys.sort_by_key(|(shard, _)| *shard);
             for shard_keys in keys.chunk_by(|a, b| a.0 == b.0) {
                 let shard = shard_keys[0].0;
+                // `true` below: the value of each new key is fetched.
                 let claim = self.claims.entry(shard).or_insert_with(|| others.clone());
                 let keys =
                     ClaimedKeys::from_iter(shard_keys.iter().map(|(_, key)| (key.clone(), true)));
@@ -386,6 +396,7 @@ impl<'a> Coordinator<'a> {
     /// Locks the keys that [`Coordinator::widen`] has added, and returns whether all are locked. It
     /// never waits for them, so it cannot deadlock, and they need no order.
     async fn lock_further(&mut self, id: TxnId, mut more: Claims) -> Result<bool, Failure> {
+        // `false`: it holds locks, so it must not wait for memory.
         if !self.reserve(false).await {
             return Ok(false);
         }

@@ -1,5 +1,5 @@
-//! Scatter-gather for [feeds](kv_wire::feed): sends a [`FeedRequest`] to the groups of its shards,
-//! with one request for each group.
+//! Scatter-gather for [feeds](kv_wire::feed), the shards' queues of events: sends a [`FeedRequest`]
+//! to the groups of its shards, with one request for each group.
 //!
 //! [`Fanout`] makes single attempts, and leaves retries to its owner, such as a
 //! [`Reader`](super::Reader). [`Cluster::ask_feeds`] retries until every shard has answered.
@@ -160,6 +160,7 @@ impl Cluster {
     pub async fn ask_feeds(&self, request: FeedRequest) -> Result<Vec<FeedReply>, Failure> {
         let (mut fanout, mut replies, mut last_error) = (Fanout::new(self), Vec::new(), None);
         let (call, shards) = (request.call.clone(), request.shards.len());
+        // 0: no attempt has failed yet.
         fanout.send(request, 0);
         let collect = async {
             while replies.len() < shards {

@@ -138,8 +138,8 @@ impl Attempt {
         }
     }
 
-    /// Aborts the record and releases the keys of all shards, with the notices of each group sent
-    /// together.
+    /// Aborts the record and releases the keys of all shards. That takes *notices*, which are
+    /// idempotent messages without a session, and those of each group are sent together.
     async fn release(self, cluster: Cluster) {
         let (id, cluster) = (self.id, cluster.with_timeout(CLEANUP_TIMEOUT));
         let mut groups = BTreeMap::<_, Vec<AddressedNotice>>::new();

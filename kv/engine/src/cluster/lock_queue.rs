@@ -1,9 +1,12 @@
 //! Waiting for keys that other transactions have locked, in the [lock queue](kv_wire::lock_queue)
-//! of a group's leader.
+//! of a group's leader. A waiter has its *turn* when its keys are free, and no other waiter is
+//! ahead.
 //!
 //! [`WaitPolicy`] tells a coordinator whether to wait at all. A transaction batch waits through a
 //! [`BatchWaiter`], which brings the batch's rules to the coordinator, and takes back what it has
 //! learned. The methods of [`Cluster`] here are for callers that wait but take no locks themselves.
+//!
+//! A batch *stalls* while it waits and no further key becomes free.
 
 use super::Cluster;
 use super::places::{PlaceRequest, QueuePlaces};
@@ -121,6 +124,7 @@ impl Cluster {
         let _span = world::span!(&Activity::Coordinator(places.ticket(), keys.clone()));
         let left = || self.until(txn_deadline.deadline());
         loop {
+            // `is_patient`: a lock that has lasted long does not end the poll early.
             let request = PlaceRequest {
                 is_patient: true,
                 ..PlaceRequest::new(keys.clone())
@@ -153,7 +157,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until keys of a shard are free. See [`Call::Wait`].
+    /// Waits in the lock queue until keys of a shard are free. It neither locks them nor keeps a
+    /// place.
     pub(crate) fn await_keys(
         &self,
         shard: ShardId,
@@ -163,6 +168,7 @@ impl Cluster {
             let txn_deadline = TxnDeadline::new(self.timeout);
             let wait = Call::Wait {
                 keys,
+                // The leader ignores this, since the caller will not lock.
                 ticket: random_u64(),
                 locks: false,
             };

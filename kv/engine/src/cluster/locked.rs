@@ -27,6 +27,7 @@ impl Cluster {
             claims,
             TxnDeadline::new(self.timeout),
             WaitPolicy::Always,
+            // The secret in the transaction's id.
             world::random::random_u64(),
         );
         coordinator.is_eager = true;
@@ -59,6 +60,7 @@ impl LockedKeys<'_> {
     pub async fn commit(mut self, ops: &[Op]) -> Result<Option<Vec<Outcome>>, Failure> {
         let (mut workspace, _memory) = self.loaded;
         let outcomes = workspace.run(ops);
+        // `None`: no permit of a heavy computation is held.
         Ok((self.coordinator.commit(workspace, None).await?).then_some(outcomes))
     }
 }

@@ -1,8 +1,9 @@
 //! Charges the memory of a transaction to the [account](world::account) of its process.
 //!
-//! A transaction reserves memory before it fetches values or pages, when a command needs more heap,
-//! and before it keeps the result of an execution. If the account is exhausted, it waits. This
-//! backpressure keeps many large commands together from exhausting a server's memory.
+//! A transaction reserves memory before it fetches values or *pages*, the pieces of collections and
+//! long strings, when a command needs more heap, and before it keeps the result of an execution. If
+//! the account is exhausted, it waits. This backpressure keeps many large commands together from
+//! exhausting a server's memory.
 
 use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
@@ -68,6 +69,7 @@ impl TxnMemory {
         txn_deadline: &TxnDeadline,
     ) -> Result<(), Failure> {
         self.loaded = bytes;
+        // No pages are fetched yet.
         self.fetch(0, txn_deadline).await
     }
 

@@ -1,9 +1,11 @@
 //! A waiter's places in the [lock queues](kv_wire::lock_queue) of group leaders.
 //!
-//! A transaction or a write that finds its keys locked polls the leader until it has its turn. The
-//! first poll takes a place in that leader's queue, and later ones keep it. [`QueuePlaces`] sends
-//! these polls and remembers which groups have got one. When it is dropped it leaves their queues,
-//! so that other waiters need not wait until the places time out.
+//! A transaction or a write that finds its keys locked polls the leader until it has its *turn*:
+//! its keys are free, and no waiter is ahead. The first poll takes a *place* in that leader's
+//! queue, and later ones keep it. Queues are ordered by *ticket*, which has the time at which the
+//! waiter's command began. [`QueuePlaces`] sends these polls and remembers which groups have got
+//! one. When it is dropped it leaves their queues, so that other waiters need not wait until the
+//! places time out.
 
 use super::Cluster;
 use super::cleanup::Cleanup;
@@ -27,9 +29,9 @@ use world::sync::lock;
 pub(crate) struct PlaceRequest {
     /// All the waiter's keys in that group. An empty list gives the place up.
     pub(crate) keys: Vec<Bytes>,
-    /// See [`QueueRequest::is_in_order`].
+    /// The waiter locks shard after shard, so it may hold locks while it waits.
     pub(crate) is_in_order: bool,
-    /// See [`QueueRequest::is_patient`].
+    /// Locks that have lasted for a second do not end the poll early.
     pub(crate) is_patient: bool,
     /// How long the leader may hold the poll while it has nothing new to report.
     pub(crate) hold: Duration,

@@ -2,7 +2,7 @@
 //!
 //! [`Cluster::ask`] sends a request to the group that serves its shard, and retries it through
 //! leader changes and shard moves until it is answered. That is safe only for idempotent requests:
-//! reads, and the calls about transactions that are not steps.
+//! reads, and the calls about transactions that are not numbered in a session.
 
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
@@ -41,6 +41,7 @@ impl Cluster {
     /// Fetches a value that is too long for one answer, block by block.
     async fn get_long(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
         let read = Read::Get(Bytes::copy_from_slice(key));
+        // A coordinator can fetch a value in blocks. `u64::MAX`: the reply has no limit.
         match self.read_across(read, u64::MAX).await? {
             Reply::Bulk(value) => Ok(Some(value)),
             Reply::Null => Ok(None),
@@ -121,6 +122,7 @@ impl Cluster {
         request: impl Fn(ShardId) -> Request,
     ) -> Result<Answer, Failure> {
         let request = |shard, _| request(shard);
+        // `None`: whichever group serves the shard.
         Ok(self.ask_where(None, shard, request).await?.0)
     }
 

@@ -1,5 +1,6 @@
-//! Follows a topic of the [feeds](kv_wire::feed) in several shards. Watches of the Rust client,
-//! Pub/Sub and client-side caching all receive their events through a [`Reader`].
+//! Follows a topic in several shards. Each has a [feed](kv_wire::feed) for it: a queue of entries
+//! that are numbered by *ordinals*, and are not Raft's. Watches of the Rust client, Pub/Sub and
+//! client-side caching all receive their events through a [`Reader`].
 //!
 //! Each shard first *joins*: its group confirms or renews the subscription. The shard then takes
 //! part in the *pull* at that group, which is one long poll for all the group's shards.
@@ -26,8 +27,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Instant, now};
 use world::codec::decode;
 
-/// The mark of an answer with more entries than this is discarded, because it would be too old by
-/// the time it is used.
+/// A *mark* is a server's token for the positions of all shards of a pull. If an answer has more
+/// entries than this, its mark is discarded, because it would be too old by the time it is used.
 const MAX_ENTRIES_FOR_MARK: usize = 8;
 
 /// An entry of a topic, as (its shard, the ordinal after the entry, the entry).
@@ -84,6 +85,7 @@ impl Reader {
         let is_new = |(shard, _): &(ShardId, _)| !self.positions.contains_key(shard);
         let new = PerShard::from_iter(shards.into_iter().filter(is_new));
         self.positions.extend(new.clone());
+        // 0: no attempt has failed yet.
         self.join(new.into_keys().collect(), 0);
     }
 

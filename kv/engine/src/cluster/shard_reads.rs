@@ -1,9 +1,10 @@
 //! Reads the keys of a transaction from their shards, and loads them into a [`Workspace`].
 //!
-//! That has two stages. A *shard read* returns the state of each claimed key, such as its version,
-//! length and TTL, and as many values as fit into the answer. [`Cluster::load`] then fetches the
-//! values that are still needed. A coordinator does both under its locks. Optimistic reads do both
-//! without locks, and compare the versions afterwards.
+//! That has two stages. A *shard read* returns the state of each key in a *claim*, the
+//! transaction's keys in that shard, such as its version, length and TTL, and as many values as fit
+//! into the answer. [`Cluster::load`] then fetches the values that are still needed. A coordinator
+//! does both under its locks. Optimistic reads do both without locks, and compare the versions
+//! afterwards.
 
 use super::Cluster;
 use super::memory::TxnMemory;
@@ -48,7 +49,7 @@ fn is_large(claim: &Claim) -> bool {
 }
 
 /// Divides the claims of one group into packs, each for one request. If they do not all fit into
-/// one, only the light claims are packed, and the caller reads the others one by one.
+/// one, only the claims with few keys are packed, and the caller reads the others one by one.
 fn packs<'a>(claims: &[(ShardId, &'a Claim)]) -> Vec<Vec<(ShardId, &'a Claim)>> {
     if claims.len() <= MAX_QUESTIONS
         && !are_many(claims.iter().map(|(_, claim)| claim.keys.len()).sum())
@@ -275,6 +276,7 @@ impl Cluster {
         let ask = |(shard, claim): &(ShardId, &Claim)| {
             Question::ReadKeys(*shard, Box::new(Claim::clone(claim)), value_bytes)
         };
+        // `limit` bounds only the replies to Redis reads. Each question here has its own budget.
         let (all, limit) = (claims.iter().map(ask).collect(), 0);
         let call = Call::Questions(
             Questions {
@@ -395,8 +397,8 @@ impl Cluster {
     }
 }
 
-/// Whether a key's value has yet to be fetched: the head of a collection, or a string of at most
-/// `longest` bytes.
+/// Whether a key's value has yet to be fetched: the head of a collection, which is the root of its
+/// tree, or a string of at most `longest` bytes.
 fn is_value_missing(state: &KeyState, longest: usize) -> bool {
     let is_fetched = state.kind != Kind::String || state.len <= longest as u64;
     state.len > 0 && state.value.is_none() && is_fetched

@@ -64,6 +64,7 @@ impl Cluster {
         let request = |shard, _| Request::Read {
             shard,
             reads: vec![Read::Sizes],
+            // The reply may have any length.
             limit: u64::MAX,
         };
         let sizes = match self.ask_where(None, |_| shard, request).await? {
@@ -125,11 +126,11 @@ impl Cluster {
         Ok(shards)
     }
 
-    /// Scans one database of a shard, and deletes its keys page by page.
+    /// Scans one database of a shard, and deletes the keys of each answer before it asks for more.
     async fn delete_in_steps(&self, shard: ShardId, database: u8) -> Result<(), Failure> {
         let mut cursor = Some(0);
         while let Some(from) = cursor {
-            // A page has at most 1 MiB of keys, but their values may be more than one write may
+            // An answer has at most 1 MiB of keys, but their values may be more than one write may
             // delete.
             let (keys, next) = self
                 .scan(

@@ -57,8 +57,9 @@ impl Cluster {
         self.inner.router.has_one_group()
     }
 
-    /// Sends transaction notices for shards that seem to be of one group, in one log entry if
-    /// possible. Returns for each notice whether its shard has confirmed it.
+    /// Sends *notices*, the idempotent messages such as `Abort` and `Release`, for shards that seem
+    /// to be of one group, in one log entry if possible. Returns for each notice whether its shard
+    /// has confirmed it.
     pub async fn tell_all(&self, notices: Vec<AddressedNotice>) -> Vec<bool> {
         let (mut confirmed, deadline) = (Vec::new(), now() + self.timeout);
         if let [(first, ..), _, ..] = notices[..]

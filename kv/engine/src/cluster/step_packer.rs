@@ -1,4 +1,5 @@
-//! Decides which shards a coordinator locks together in one step. Pure.
+//! Decides which shards a coordinator locks together in one *step*: a request that becomes one log
+//! entry. It does no I/O.
 //!
 //! A step takes all its locks or none, so packing never changes who may wait for whom. A step
 //! usually has all the transaction's shards in one group. It has fewer if the transaction locks in
@@ -42,8 +43,8 @@ impl StepPacker {
     }
 
     /// Returns the shards of each of the next steps towards the `wanted` shards. There is at most
-    /// one step for each known group. A step weighs at most one slice, unless it has only one
-    /// shard.
+    /// one step for each known group. The sum of `weigh` over a step's shards is at most
+    /// [`Threshold::SliceBytes`], unless it has only one shard.
     ///
     /// `missing` has all shards that may come along, each with its group. A shard whose group is
     /// unknown gets a step of its own. Both lists must be sorted. With `is_in_order`, a step takes

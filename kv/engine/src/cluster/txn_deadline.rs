@@ -1,7 +1,8 @@
 //! The deadline of one transaction, which its coordinator consults before each request and wait.
 //!
 //! A small transaction has one timeout for all its steps. No timeout fits every size, so a large
-//! one has the timeout for each step: its deadline moves on whenever it makes progress.
+//! one has the timeout for each step: its deadline moves on whenever it makes progress. A *step*
+//! here is any one request or wait.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};

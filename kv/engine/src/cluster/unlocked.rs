@@ -116,6 +116,7 @@ impl Cluster {
             let reply_fits = fits.clone();
             let job: Computation<_> =
                 Arc::new(move |workspace| workspace.run_write_within(&ops_copy, &*reply_fits));
+            // Long strings are fetched only as far as they are used, and there is no early result.
             let result = self.compute_unlocked(&claims, false, &job, |_| None, &txn_deadline);
             Ok(release_if_no_result(&fits, result.await?))
         })
@@ -152,6 +153,7 @@ impl Cluster {
             .await?
         {
             Some((mut workspace, mut memory)) => {
+                // `false` below: a light execution is quick, and needs no other thread.
                 let job = erased(job);
                 match self
                     .run_job(&mut workspace, &mut memory, &job, false, txn_deadline)
@@ -163,6 +165,7 @@ impl Cluster {
             }
             None => None,
         };
+        // The second read needs only versions, so it asks for 0 bytes of values.
         if computed.is_some()
             && (is_one_moment
                 || versions(&cluster().read_all_shards(claims, 0).await?) == first_versions)

@@ -3,6 +3,10 @@
 //! Each request gets a number in a session, by which its group recognises a retry, so it takes
 //! effect at most once. The engine's routes and the transaction coordinator call these methods, and
 //! [`Writers`](crate::writers::Writers) does the numbering and the retries.
+//!
+//! A *plain write* has operations on one shard, and waits at a lock. A *step* also becomes one log
+//! entry, but may concern several shards of a group, and never waits at a lock. It may consist of
+//! *shares*, each with the writes of one connection.
 
 use super::Cluster;
 use super::cleanup::Cleanup;
@@ -26,6 +30,7 @@ use world::clock::{now, timeout};
 impl Cluster {
     /// Executes a step in the session of `shard`, and returns its reply.
     pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<StepReply, Failure> {
+        // Without tokens, no share is ever withdrawn.
         let wanted = Vec::new();
         self.revocable_step(shard, RevocableStep { step, wanted })
             .await

@@ -21,15 +21,15 @@ impl Context<'_> {
         ops: Vec<Op>,
         is_contended: bool,
     ) -> Result<Vec<Outcome>, Failure> {
-        // The leader admits the writes of the native port.
+        // The Rust client's writes arrive at the leader's native port, and are admitted there.
         if self.caller.port == Port::Library {
             return self.write_alone(named, ops).await;
         }
         // An in-doubt write may be for a group that is down. Waiting for it must not hold a permit
         // of this write's group.
         self.settle().await?;
-        // Few copies are admitted at once, so some that wait for a lock would take all their
-        // permits.
+        // Few writes that copy stored values are admitted at once. If some of them waited for a
+        // lock they would take all those permits, so contended ones count as ordinary writes.
         let (work, weight) = match overload::copies(&ops) && !is_contended {
             true => (Work::Copies, 1),
             false => (Work::Writes, overload::write_weight(1, limits::size(&ops))),

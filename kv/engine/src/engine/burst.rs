@@ -87,7 +87,7 @@ impl Burst {
 }
 
 impl Context<'_> {
-    /// Offers a read to a burst. For `read_only`, see [`Read::read_only`](super::Read::read_only).
+    /// Offers a read to a burst. With `read_only`, a follower may answer on the cluster port.
     pub fn join_read(self, burst: &mut Burst, read: Read, read_only: bool) -> JoinResult {
         // The burst has commands of another kind.
         if burst.reads.len() < burst.len() {
@@ -115,6 +115,7 @@ impl Context<'_> {
         if burst.writes.len() < burst.len() {
             return JoinResult::Next;
         }
+        // `false`: it is no `TentativeWrite`, which would need locks.
         let shape = |shards| self.shape_of(&ops, shards, false).ok();
         let Some((shard, shape)) = self.known_shards().and_then(shape) else {
             return JoinResult::No;
@@ -125,7 +126,8 @@ impl Context<'_> {
             may_join_batch: true,
             is_contended: self.has_leader_hint(ops.iter().flat_map(Op::key_list)),
         };
-        // A burst cannot wait for in-doubt writes, so it does not begin while there are any.
+        // A burst cannot wait for earlier writes whose outcome is unknown, so it does not begin
+        // while there are any. `false`: a write is not `read_only`, and needs the leader.
         let first = || self.shared_with(shard, false).filter(|_| self.is_settled());
         if shape.kind != Kind::Write
             || route(shape, view) != Route::Shared
@@ -166,6 +168,8 @@ impl Context<'_> {
         if is_full && !burst.is_empty() {
             return JoinResult::Next;
         }
+        // `false`: without its source. If the leader lacks that, the script is retried outside the
+        // burst.
         burst.scripts.push(script.encode(false));
         JoinResult::Yes
     }

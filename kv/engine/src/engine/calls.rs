@@ -2,7 +2,8 @@
 //!
 //! Reads and writes that are not in a shared request reach the groups through these methods. A call
 //! that fails records what the connection's later commands must know: that a group has not answered
-//! in time, so they fail fast, or that a write is in doubt, so they wait for its outcome.
+//! in time, so they fail fast, or that a write is *in doubt*, because it may still take effect, so
+//! they wait for its outcome.
 
 use super::{Context, InDoubtWrite, Port};
 use crate::cluster::Cluster;
@@ -19,14 +20,14 @@ use std::sync::Arc;
 use world::admission::{Permit, Request, Work};
 
 impl Context<'_> {
-    /// The deadline of the command's next step, which waits for `target`. Fails if earlier commands
-    /// of the pipeline have used up the time for that target.
+    /// The deadline of the command's next wait, which is for `target`. Fails if earlier commands of
+    /// the pipeline have used up the time for that target.
     pub fn step_deadline(self, target: WaitTarget) -> Result<StepDeadline, Failure> {
         self.caller.time.allow(target).ok_or(Failure::Overdue)
     }
 
-    /// Makes a call that concerns these shards. It fails at once if the caller has no time left for
-    /// one of their groups.
+    /// Makes a call that concerns these shards, or any if the list is empty. It fails at once if
+    /// the caller has no time left for one of their groups.
     pub(super) async fn call<T, F: Future<Output = Result<T, Failure>>>(
         self,
         shards: &[ShardId],
@@ -51,7 +52,8 @@ impl Context<'_> {
         self.call_at(target, call).await
     }
 
-    /// Makes a call that reads from any groups.
+    /// Makes one call that may read from any group, even on the cluster port. It is no broadcast:
+    /// `call` decides whom it asks.
     pub async fn call_everywhere<T, F: Future<Output = Result<T, Failure>>>(
         self,
         call: impl FnOnce(Cluster) -> F,
@@ -141,6 +143,7 @@ impl Context<'_> {
                 self.call(&[session_key.shard()], settle).await?;
             }
             InDoubtWrite::Messages(shard, channel) => {
+                // The channel is locked like a key until its messages are sent.
                 let sent = |cluster: Cluster| async move {
                     cluster.await_keys(shard, vec![channel]).await
                 };
@@ -154,8 +157,8 @@ impl Context<'_> {
     /// Executes the first of consecutive jobs, and those that can go with it. Returns the results
     /// of the first jobs, and at least one.
     ///
-    /// The first job names keys of the `named` shards. `is_contended`: it has found those keys
-    /// locked or changing.
+    /// The first job names keys of the `named` shards. If that list is empty, it may need any.
+    /// `is_contended`: it has found those keys locked or changing.
     pub(super) async fn execute_jobs(
         self,
         jobs: impl Iterator<Item = Arc<dyn Job>>,
@@ -188,8 +191,9 @@ impl Context<'_> {
         }
     }
 
-    /// Whether one of these keys has a leader hint, so that work on it goes straight to a
-    /// transaction batch. Always false except on the proxy port.
+    /// Whether one of these keys has a *leader hint*: it was contended lately, so that work on it
+    /// goes straight to a transaction batch at its batch leader. Always false except on the proxy
+    /// port.
     pub fn has_leader_hint<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> bool {
         self.caller.port == Port::Proxy && self.engine.jobs.has_leader_hint(keys)
     }
@@ -199,6 +203,7 @@ impl Context<'_> {
         let changes = request.changes();
         let send = |cluster: Cluster| async move { cluster.ask_feeds(request).await };
         match self.call_at(WaitTarget::AllGroups, send).await {
+            // A request that changes state may have reached some of its shards.
             Err(Failure::Unavailable(reason)) if changes => Err(Failure::unknown(reason)),
             replies => replies,
         }

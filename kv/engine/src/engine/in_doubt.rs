@@ -1,5 +1,6 @@
-//! The writes of a connection that may still take effect, and that its later writes must not
-//! overtake. Every write waits for them first, in [`Context::settle`](super::Context::settle).
+//! The *in-doubt* writes of a connection: those that may still take effect, and that its later
+//! writes must not overtake. Every write waits for them first, in
+//! [`Context::settle`](super::Context::settle).
 //!
 //! A write whose outcome is unknown keeps its sequence number, and a copy of it may arrive until
 //! its session has used that number up. The Pub/Sub messages of a transaction are published only

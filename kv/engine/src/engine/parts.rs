@@ -1,5 +1,5 @@
 //! [`Route::Parts`](crate::route::Route::Parts): scatter-gather for a command on many keys, with
-//! one request for each shard.
+//! one request for each shard. A *part* is the command's keys in one shard.
 //!
 //! It is the route of `WATCH`, and the last resort of an `MGET`, `EXISTS` or `DEL` that exceeds the
 //! limits of a transaction. The reads are validated afterwards. The `DEL` is not atomic.
@@ -73,6 +73,7 @@ impl Context<'_> {
         let (Read::GetAll(keys) | Read::Exists(keys)) = read else {
             return self.read_each_part(read, limit).await;
         };
+        // `Read::Watch` only returns the versions of keys. It registers nothing.
         let versions = Read::Watch(keys.clone());
         let mut before = self.read_each_part(&versions, limit).await?;
         for _ in 0..READ_TRIES {
@@ -101,6 +102,7 @@ impl Context<'_> {
         };
         let mut reads = Vec::new();
         for part in divide(keys, self.shards().await?) {
+            // Counts and versions are short, so their replies need no limit.
             let reply = self.read_part(part.shard, of_keys(part.keys.clone()), usize::MAX);
             reads.push(async move { (reply.await, part) });
         }
@@ -189,6 +191,7 @@ impl Context<'_> {
     /// Deletes keys shard by shard, and returns their count. After a failure, some keys may be
     /// deleted.
     pub(super) async fn delete_in_parts(self, keys: &[Bytes]) -> Result<Reply, Failure> {
+        // The deletes must not overtake an earlier write whose outcome is unknown.
         self.settle().await?;
         let parts = divide(keys, self.shards().await?).into_iter();
         let deletes = Vec::from_iter(parts.map(|part| self.delete_part(part.shard, part.keys)));
@@ -214,6 +217,7 @@ impl Context<'_> {
                 Some(Outcome::TooLarge(reason) | Outcome::Reply(Reply::Error(reason))) => reason,
                 other => format!("unexpected outcome {other:?}"),
             };
+            // With as many shards as hash slots, `divide` groups the keys by slot.
             match divide(&keys, slot::SLOTS) {
                 slots if slots.len() > 1 => writes.extend(slots.into_iter().map(|part| part.keys)),
                 _ => return Err(Failure::Invalid(reason)),

@@ -22,7 +22,7 @@ use kv_wire::slot;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     /// The cluster port. The server's own replica executes the command, or the client is
-    /// redirected. Only pops and transactions use a session.
+    /// redirected. Only [pops](crate::pops) and transactions use a session.
     Cluster,
     /// The proxy port. The command may go to any group, and a write goes in a session.
     Proxy,
@@ -71,8 +71,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The recipient of the shared request that a command on `shard` may join, and the command's
-    /// step deadline. With `read_only`, a follower may serve the cluster port.
+    /// The recipient of the shared request that a command on `shard` may join, and the deadline of
+    /// the command's wait for it. With `read_only`, a follower may serve the cluster port.
     ///
     /// `None`: the command must go alone. It is a call of the Rust client, or no recipient is
     /// known, or this member does not lead, or too little time would be left to retry it alone.
@@ -116,7 +116,8 @@ impl<'a> Context<'a> {
             if pops::followed(&ops).is_none() {
                 return own_group.write(at, ops).await;
             }
-            // After a change of leader only a session has the outcome of a pop.
+            // After a change of leader only a session has the outcome of a pop. So a pop goes in
+            // one, below. This only redirects its client if the shard is not served here.
             own_group.until_served(at).await?;
         }
         self.settle().await?;
@@ -176,6 +177,7 @@ impl<'a> Context<'a> {
                     count,
                     filter,
                 },
+                // `read_only`: a follower may answer a scan.
                 true,
             )
             .await?

@@ -143,11 +143,14 @@ impl ReadTask<'_> {
                 let mut sequence = context.engine.jobs.sequence_of(
                     std::iter::once(job),
                     shards,
+                    // `is_contended`
                     true,
+                    // `in_doubt`
                     Arc::default(),
                 );
                 let execute = |cluster: Cluster| async move {
                     match sequence.execute(cluster, context.caller.client).await {
+                        // A full disk must not fail a read, so it takes the next route.
                         Err(Failure::Full(_)) => Err(RetryReason::Limit.into()),
                         done => done.map_err(Failure::of_a_read),
                     }

@@ -23,14 +23,15 @@ use world::clock::timeout;
 
 /// Most reads of one connection in a query, after a query has left one of its reads open.
 const AFTER_OPEN: usize = 32;
-/// A pipeline that changes its group more than `MANY_RUNS * FewRuns` times is read as one snapshot.
+/// A pipeline that changes its group more often than this many times [`Threshold::FewRuns`] is read
+/// as one snapshot.
 const MANY_RUNS: usize = 4;
 
 /// Consecutive reads. The result has the replies to the first ones, and a long reply is a failure.
 /// If the result is empty, the caller has to execute the first read as a [`Read`].
 pub struct Reads<'a> {
     pub reads: &'a [kv_redis::Read],
-    /// See [`Read::read_only`].
+    /// On the cluster port, any member may answer, and not only the leader.
     pub read_only: bool,
     /// Set when an attempt at all the reads has answered few of them. The caller passes it to the
     /// next call, which then attempts less.
@@ -161,7 +162,8 @@ impl Reads<'_> {
 }
 
 impl Context<'_> {
-    /// Like `EXISTS` of one key, but a locked key may count as one that exists.
+    /// Like `EXISTS` of one key, but a locked key may count as one that exists, so that the answer
+    /// need not wait for the lock.
     pub async fn probe(self, key: &Bytes, read_only: bool) -> Result<Reply, Failure> {
         let shard = slot::shard(key, self.shards().await?);
         if let Some((to, _)) = self.shared_with(shard, read_only) {
@@ -177,6 +179,7 @@ impl Context<'_> {
         }
         let (read, budget) = (
             kv_redis::Read::Exists(vec![key.clone()]),
+            // The reply is one number, so it needs no limit and no memory account.
             &ReplyBudget::new(usize::MAX, None),
         );
         Box::pin(

@@ -1,5 +1,6 @@
-//! Scans and flushes, which address whole shards and so have no route. The Redis ports call these
-//! for commands such as `SCAN` and `FLUSHALL`. Shards of one group share a request.
+//! Scans and flushes (deletions of all keys), which address whole shards and so have no route. The
+//! Redis ports call these for commands such as `SCAN` and `FLUSHALL`. Shards of one group share a
+//! request.
 
 use super::Context;
 use crate::cluster::Cluster;
@@ -31,6 +32,7 @@ impl Context<'_> {
         filter: ScanFilter,
     ) -> Option<(Vec<Bytes>, Option<u64>)> {
         let (first, last) = (*shards.first()?, *shards.last()?);
+        // `false`: on the cluster port, only a leader shares the query.
         let (to, _) = self.shared_with(first, false)?;
         let address = ShardAddress { to, shard: first };
         let question = Question::Scan(first..=last, from, count, filter);
@@ -43,13 +45,15 @@ impl Context<'_> {
     /// Empties shards, of one database or, with `None`, of all. The shards of a group are flushed
     /// in one write. Any that this write has left out get a write each, `width` at a time.
     ///
-    /// An empty shard is flushed too, since that cancels the [returns](kv_redis::returns) of pops.
+    /// An empty shard is flushed too, since that keeps popped elements that no client has received
+    /// from being [put back](kv_redis::returns).
     pub async fn flush(
         self,
         shards: Vec<ShardId>,
         database: Option<u8>,
         width: usize,
     ) -> Result<(), Failure> {
+        // An earlier write whose outcome is unknown must not take effect after the flush.
         self.settle().await?;
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for shard in shards {

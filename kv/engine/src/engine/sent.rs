@@ -2,7 +2,8 @@
 //!
 //! The connection calls [`Context::poll_burst`] from its own `poll`. Reads wait for one shared
 //! query, and writes for one shared entry. Scripts have two phases: the leader executes them in a
-//! query, and their effects are then committed in an entry.
+//! query, and their *effects*, the read set and the write set, are then validated and committed in
+//! an entry.
 
 use super::Context;
 use crate::failure::Failure;
@@ -209,6 +210,7 @@ impl Context<'_> {
         target: &BurstTarget,
         effects: Box<Effects>,
     ) -> Result<(EntryReceiver, AttemptGuard), RetryReason> {
+        // Two optimistic commits on one key would conflict, so the later one is not sent.
         let attempt = self
             .engine
             .jobs

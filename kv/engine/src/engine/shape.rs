@@ -19,6 +19,7 @@ impl Context<'_> {
 
     /// The lowest shard of a write, and how far its keys are spread.
     fn span(self, ops: &[Op], shards: u32) -> Result<(ShardId, Span), Failure> {
+        // `is_alone`: no key is in another shard.
         let (lowest, is_alone) = limits::lowest_shard(ops, shards).map_err(Failure::Invalid)?;
         if is_alone {
             return Ok((lowest, Span::Shard));
@@ -40,9 +41,10 @@ impl Context<'_> {
         }
     }
 
-    /// The session shard and the shape of a write, or why the caller's port refuses it. The session
-    /// shard is the lowest one, or for a large write the shard of the first key. `is_tentative` is
-    /// set for a [`TentativeWrite`](super::TentativeWrite).
+    /// The session shard and the shape of a write, or why the caller's port refuses it. The
+    /// *session shard*, in whose session the write is numbered, is the lowest one, or for a large
+    /// write the shard of the first key. `is_tentative` is set for a
+    /// [`TentativeWrite`](super::TentativeWrite), which always needs locks.
     pub(super) fn shape_of(
         self,
         ops: &[Op],

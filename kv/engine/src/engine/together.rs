@@ -54,6 +54,7 @@ impl Context<'_> {
             let mut requests: Vec<Read> = part_reads.map(|(_, read)| (*read).clone()).collect();
             let (keys, most) = (part.keys(), limit * requests.len());
             let most = most + VERSION_BYTES * (keys.len() + 1);
+            // `Read::Watch` only returns the versions of keys.
             requests.extend(with_versions.then_some(Read::Watch(keys)));
             let count = requests.len();
             match self.read_in(part.slot, requests, read_only, most).await {
@@ -63,9 +64,11 @@ impl Context<'_> {
         };
         // One request is atomic by itself, and needs no validation.
         if let [only] = &parts[..] {
+            // With the reads, and without the versions.
             return Some((ask(only, true, false).await.ok()?, tried));
         }
         world::mark!("read: a pipeline reads several shards at one moment");
+        // The first pass has the reads and the versions, and the second only the versions.
         let first: Vec<_> = parts.iter().map(|part| ask(part, true, true)).collect();
         let first = try_join_all(first).await.ok()?;
         let second: Vec<_> = parts.iter().map(|part| ask(part, false, true)).collect();
@@ -105,8 +108,8 @@ fn divide(reads: &[Read], shards: u32) -> Vec<Part<'_>> {
     };
     let locations: Vec<(ShardId, u32)> = reads.iter().map_while(locate).collect();
     let mut runs = locations.chunk_by(|a, b| a.0 == b.0);
-    // Two runs, one after the other, take no longer than two passes. So with at most two runs, only
-    // the first is read now.
+    // A run is the consecutive reads of one shard. Two runs, one after the other, take no longer
+    // than two passes. So with at most two runs, only the first is read now.
     let locations = match (runs.next(), runs.nth(1)) {
         (Some(first), None) => first,
         _ => &locations,

@@ -46,7 +46,7 @@ struct WriteTask<'a> {
     results: Vec<Outcomes>,
     /// The cluster's number of shards.
     shards: u32,
-    /// The session shard and the shape of the first remaining write.
+    /// The shard in whose session the first remaining write is numbered, and that write's shape.
     first: (ShardId, WorkShape),
     /// Why a shared entry has not executed the first remaining write, if a burst or the previous
     /// run has already tried it.
@@ -54,6 +54,7 @@ struct WriteTask<'a> {
     /// The reply budget, if this is a [`TentativeWrite`].
     budget: Option<Arc<ReplyBudget>>,
     /// While this is held, the writes count among the pipelines that alternate between groups.
+    /// [`WriteTask::as_transaction`] makes a transaction only while those are few.
     spread_token: Option<Arc<()>>,
     /// The first remaining write has found its keys locked or changing.
     is_contended: bool,
@@ -106,6 +107,7 @@ async fn write_each(
         results: Vec::with_capacity(writes.len()),
         remaining: writes.into(),
         shards,
+        // A placeholder. The loop below sets it for each write.
         first: (0, WorkShape::new(Kind::Write, Span::Shard)),
         retry_reason: context.caller.retry_reason,
         budget,
@@ -143,10 +145,12 @@ impl RoutedTask for WriteTask<'_> {
     fn view(&self) -> SenderView {
         let (context, (session_shard, _)) = (self.context, self.first);
         let keys = self.remaining[0].0.iter().flat_map(Op::key_list);
-        // Without a session each refusal costs an entry, and the next write may get the same.
+        // Without a session, a write that a shared entry refuses costs a log entry. After one
+        // failure the next write would probably be refused too, so it goes alone.
         let has_failed = !context.has_sessions() && self.results.last().is_some_and(Result::is_err);
         SenderView {
             has_sessions: context.has_sessions(),
+            // `false`: a write is not `read_only`, so on the cluster port it needs the leader.
             may_share: !has_failed && context.shared_with(session_shard, false).is_some(),
             may_join_batch: context.caller.port != Port::Library,
             is_contended: context.has_leader_hint(keys),
@@ -172,7 +176,7 @@ impl RoutedTask for WriteTask<'_> {
 }
 
 impl WriteTask<'_> {
-    /// The session shard and the shape of a write; see [`Context::shape_of`].
+    /// Validates a write, and returns its session shard and the shape that decides its route.
     fn shape_of(&self, ops: &[Op]) -> Result<(ShardId, WorkShape), Failure> {
         self.context
             .shape_of(ops, self.shards, self.budget.is_some())
@@ -187,6 +191,7 @@ impl WriteTask<'_> {
     /// Sends the first remaining writes that are of one group on [`Route::Shared`], as one run.
     async fn write_shared(&mut self) -> Result<(), Failure> {
         let (context, (session_shard, first)) = (self.context, self.first);
+        // Waits for earlier writes whose outcome is unknown, so that the run overtakes none.
         context.settle().await?;
         let (to, step_deadline) = context
             .shared_with(session_shard, false)
@@ -351,6 +356,7 @@ impl WriteTask<'_> {
         // Only uncontended writes of a single shard qualify: the transaction waits for no lock.
         let shard_of = |AtomicWrite(ops): &AtomicWrite| {
             let (session_shard, work) = self.shape_of(ops).ok()?;
+            // A key with a leader hint was contended lately.
             let is_noted = context.has_leader_hint(ops.iter().flat_map(Op::key_list));
             (work.span == Span::Shard && !is_noted).then_some(session_shard)
         };

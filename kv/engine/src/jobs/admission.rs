@@ -14,7 +14,8 @@ use world::admission::{Refusal, Request, Work};
 use world::clock::{Duration, now, timeout};
 
 impl JobSequence<'_> {
-    /// Waits for a permit for this kind of work. Sequences of different flows take turns.
+    /// Waits for a permit for this kind of work. Sequences of different *flows*, which are clients
+    /// or hot hash slots, take turns.
     pub(super) async fn be_admitted(&mut self, work: Work, flow: u64) -> Result<(), Failure> {
         let cluster = &self.jobs.queues.transactor.cluster;
         let (class, jobs) = ((work, self.groups()), self.plans.len());
@@ -68,6 +69,7 @@ impl JobSequence<'_> {
     ) -> Result<SequenceOutcomes, Failure> {
         let (permit, brief) = (self.permit.take(), self.timeout() / overload::TARGET);
         let (done, permit) = {
+            // `false`: blocked jobs are not forwarded, and wait at their own server.
             let mut done = pin!(self.in_txn_batch(queue_kind, false));
             match timeout(brief, &mut done).await {
                 Ok(done) => (done, permit),

@@ -3,7 +3,8 @@
 //!
 //! The server that leads a group passes each such request to [`BatchLeaderQueue::execute`]. That
 //! decodes the jobs, queues them as a bundle for the next transaction batch, and returns its
-//! report.
+//! *report*, which has the outcome of each job. If a job is done, the batch's commit also stores
+//! that report in the sender's session, as a *receipt*.
 
 use super::bundle::{Bundle, Slot};
 use super::plan::Plan;
@@ -28,7 +29,8 @@ use world::sync::{lock, spawn};
 
 /// The microseconds that are added to the age of a job for its way to the batch leader: enough for
 /// another zone. Without them the job would seem newer than the commands that began with it. Its
-/// batch would then wait for each of those that still waits for the job's own permit at the sender.
+/// batch would queue after these, and they may be waiting for the admission permit that the job
+/// holds at its sender.
 const TRANSIT_US: u64 = 5000;
 
 /// The number of sessions whose last request is remembered.
@@ -70,6 +72,7 @@ impl BatchLeaderQueue {
         let cluster = cluster.for_commands(TIMEOUT);
         BatchLeaderQueue(Arc::new(Inner {
             queues: BatchQueues::new(Transactor {
+                // `None`: these serve no cluster port, and so need no replica of their own.
                 entries: Entries::new(None, cluster.clone()),
                 queries: Queries::new(None, &cluster),
                 learned: Default::default(),
@@ -172,6 +175,7 @@ impl Inner {
         // In a batch without locks, a job that needs them would take the other requests along.
         let keys = || bundle.open().flat_map(|plan| &plan.keys);
         let locks = jobs.locks
+            // The keys are in several groups.
             || cluster.first_of(keys(), shards).1
             || self.queues.hot.of(keys()).is_some();
         let (queue_kind, deadline) = (
@@ -186,6 +190,7 @@ impl Inner {
             return report.ok();
         }
         world::mark!("jobs: their home leaves out those whose time is nearly over");
+        // From now on the bundle counts as unwanted, so a batch leaves it out.
         drop(alive);
         // A batch that has executed them commits soon. One that waits for locks would answer too
         // late.

@@ -1,10 +1,11 @@
-//! The queue of jobs that a transaction batch has left out, because one group has blocked their
-//! keys or is silent. They wait here, at their own server, so that the other jobs of the batch can
-//! go on.
+//! The queue of jobs that a transaction batch has left out, because one group does not answer, or
+//! their keys there are *blocked*: locked, or promised to a waiter that is ahead. They wait here,
+//! at their own server, so that the other jobs of the batch can go on.
 //!
-//! All of them share one place in that group's lock queue, with the priority of the oldest. The
-//! place stands only for the keys that are blocked, so it holds up nobody at their other keys. Jobs
-//! whose keys become free go on as a batch, which takes the place over.
+//! All of them share one *place*, an entry in the lock queue of that group's leader, with the
+//! priority of the oldest. The place stands only for the keys that are blocked, so it holds up
+//! nobody at their other keys. Jobs whose keys become free go on as a batch, which takes the place
+//! over.
 
 use super::plan::BatchLoad;
 use super::queue::{BatchQueues, QueueKey, QueuedBundle};
@@ -52,6 +53,7 @@ impl BatchQueues {
             // With new keys the leader answers at once, to say which of them are blocked. Otherwise
             // it holds the poll until a key is free.
             let request = PlaceRequest {
+                // Locks that have lasted long are expected here, and do not end the poll.
                 is_patient: true,
                 hold: if awaited.has_new {
                     Duration::ZERO
@@ -68,8 +70,9 @@ impl BatchQueues {
                 () = newcomer, if !awaited.has_new => continue,
             };
             let blocked = match status {
-                // Only a batch can lock in order, and so get ahead of those who overtake. So only
-                // the keys with a lasting lock still count as blocked.
+                // Waiters that lock in order overtake this place, and only a batch can do as they
+                // do. So the jobs go on as one, unless a lock on their keys has lasted for a
+                // second.
                 Ok(status) if status.queue_status.is_overtaken => status.queue_status.lasting_keys,
                 Ok(status) => status.blocked,
                 Err(Failure::Unavailable(_)) => continue,

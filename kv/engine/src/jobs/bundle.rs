@@ -1,8 +1,14 @@
 //! Bundles, and the execution of a transaction batch's jobs on its workspace.
 //!
-//! A *bundle* is the jobs that get one report: those of a forwarded request, or a job sequence of
-//! this server. Once a batch holds its locks, its coordinator calls [`run`], which executes the
-//! jobs of all bundles one after the other, until the batch's time or memory is used up.
+//! A *bundle* is the jobs that get one *report* of their outcomes: those of a forwarded request, or
+//! consecutive jobs of one connection of this server. Once a batch holds its locks, its coordinator
+//! calls [`run`], which executes the jobs of all bundles one after the other, until the batch's
+//! time or memory is used up.
+//!
+//! A forwarded request also gets a *receipt*: its report, stored with the commit. A *light*
+//! execution has small limits, because unrelated jobs wait for it. A job that exceeds them is
+//! *heavy*, and is retried in a batch of heavy jobs. *Pages* are the pieces of collections and long
+//! strings, which the coordinator fetches when an execution misses them.
 
 use super::plan::Plan;
 use crate::cluster::channels;
@@ -43,7 +49,7 @@ pub(super) struct Bundle {
     pub(super) wanted: Weak<()>,
 }
 
-/// One job of a bundle.
+/// One job of a bundle. It has nothing to do with hash slots.
 #[derive(Clone)]
 pub(super) struct Slot {
     pub(super) plan: Arc<Plan>,
@@ -189,6 +195,7 @@ pub(super) fn run(
     }
     for (report, bundle) in reports.iter_mut().zip(bundles) {
         if bundle.seq.is_some() && report.has_done() {
+            // The sender will wait until the batch's Pub/Sub messages have reached these channels.
             report.channels = channels(workspace.parts(), leader_shard);
             workspace.receipts.extend(bundle.receipt(report));
         }

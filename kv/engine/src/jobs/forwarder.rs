@@ -2,8 +2,9 @@
 //! of all connections for one leader share a request.
 //!
 //! A request has a sequence number in a session that has no other request in flight. It is retried
-//! under that number until its receipt comes. Only then may a job that was not executed get another
-//! number, so no job takes effect twice.
+//! under that number until its *receipt* comes: the reply that is committed together with the jobs'
+//! changes. That has a *report*, with the outcome of each job. Only then may a job that was not
+//! executed get another number, so no job takes effect twice.
 
 use super::plan::{BatchLoad, Plan};
 use crate::batcher::{BatchSender, Batcher};
@@ -26,12 +27,14 @@ use world::sync::lock;
 /// The most sessions that a server has with one batch leader.
 const SESSIONS: u8 = 32;
 
-/// A job sequence that waits for a request.
+/// Consecutive jobs of one connection that wait for a request.
 struct Item {
     plans: Vec<Arc<Plan>>,
     priority: Priority,
+    /// The first job is sent with the source of its script.
     with_source: bool,
     deadline: Instant,
+    /// The caller waits for the jobs as long as this token lives.
     wanted: Weak<()>,
     done: oneshot::Sender<Result<JobsReport, Failure>>,
 }
@@ -151,8 +154,9 @@ impl Sender {
         .await;
         let mut session = session.ok().flatten().ok_or_else(late)?;
         let session_key = SessionKey::Jobs(leader_shard, session.number);
-        // A request after an unsettled one would make the leader's whole batch fail. The flag is
-        // set first, so that it stays set if this future is dropped.
+        // A request after one whose outcome is unknown would make the leader's whole batch fail, so
+        // `settle` first waits for that outcome. The flag is set first, so that it stays set if
+        // this future is dropped.
         if std::mem::replace(&mut session.is_in_doubt, true) {
             self.cluster
                 .until(deadline)

@@ -2,8 +2,8 @@
 //! conflict.
 //!
 //! A *leader hint* names the batch leader to which jobs on a key should go. [`Attempts`] has the
-//! keys on which the server's own jobs are making an attempt right now. Both only steer jobs. No
-//! result depends on them, so a hash stands for each key.
+//! keys on which the server's own jobs are making an optimistic attempt right now, which waits for
+//! nobody. Both only steer jobs. No result depends on them, so a hash stands for each key.
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;

@@ -65,8 +65,8 @@ pub(crate) struct Jobs {
     queues: Arc<BatchQueues>,
     forwarder: JobForwarder,
     hints: LeaderHints,
-    /// The keys of jobs whose replies were too long for a receipt. The next job on them would be
-    /// forwarded in vain.
+    /// The keys of jobs whose replies were too long for a *receipt*, in which a batch leader stores
+    /// the replies to forwarded jobs. The next job on them would be forwarded in vain.
     long_replies: LeaderHints,
     attempts: Attempts,
 }
@@ -75,6 +75,7 @@ pub(crate) struct Jobs {
 /// the jobs after it, which keeps the connection's order.
 pub(crate) struct JobSequence<'a> {
     jobs: &'a Jobs,
+    /// Each job with the keys that it is expected to need.
     plans: Vec<Arc<Plan>>,
     /// The cluster's number of shards.
     shards: u32,
@@ -94,7 +95,7 @@ pub(crate) struct JobSequence<'a> {
     /// The priority of the jobs' command, which stays the same on all routes.
     priority: Priority,
     deadline: Instant,
-    /// The in-doubt writes of the jobs' connection.
+    /// The writes of the jobs' connection that may still take effect.
     in_doubt: Arc<InDoubtWrites>,
     /// The permit of admission control, and the kind of work for which it was given.
     permit: Option<(Permit, Work)>,
@@ -306,6 +307,7 @@ impl JobSequence<'_> {
         (self.deadline, self.priority) = (now() + cluster.timeout(), cluster.priority());
         // Large jobs need no permit here: they wait for each other by the number of their keys.
         if !self.shape.is_large {
+            // Flows take turns at admission: hot hash slots with each other, and else clients.
             let flow = if self.is_contended {
                 self.first_slot()
             } else {
@@ -388,6 +390,7 @@ impl JobSequence<'_> {
             }
             Ok(vec![outcomes?])
         };
+        // A large job is polled on other threads, so that the server's other tasks go on.
         apart(Box::pin(run), move || is_large).await
     }
 
@@ -502,6 +505,7 @@ impl JobSequence<'_> {
         // Jobs that keep missing their batch ask for one with locks.
         self.batch_leader.locks |= self.misses > Threshold::WriteTries.get();
         self.with_source |= first_outcome == JobOutcome::NoSource;
+        // `long_replies` serves as a plain set, so the shards given to it mean nothing.
         if first_outcome == JobOutcome::Long {
             self.jobs
                 .long_replies

@@ -1,8 +1,8 @@
 //! Predicts the keys of a job, so that a transaction can lock them all at once.
 //!
-//! A script may use keys that it does not name, and each one that is found late costs another step.
-//! So the server learns the *access pattern* of similar jobs, and adds its keys to the [`Plan`] of
-//! the next one. Learned keys are guesses, and no result depends on them.
+//! A script may use keys that it does not name, and each one that is found late costs another log
+//! entry to lock it. So the server learns the *access pattern* of similar jobs, and adds its keys
+//! to the [`Plan`] of the next one. Learned keys are guesses, and no result depends on them.
 
 use crate::job::Job;
 use bytes::Bytes;

@@ -4,6 +4,9 @@
 //! Each queue has a task that executes one batch at a time, with everything that waits. So more
 //! clients make the batches larger, and not the lock queues longer. Only a batch that is full
 //! begins beside the current one, and waits for it in the lock queues, by its priority.
+//!
+//! Jobs wait in *bundles*: those of one forwarded request, or consecutive ones of a connection. A
+//! *place* is a waiter's entry in the lock queue of a group's leader.
 
 use super::bundle::Bundle;
 use super::leader_hints::LeaderHints;
@@ -30,7 +33,8 @@ pub(super) enum QueueKind {
     BatchLeader(BatchLeader),
     /// The jobs that the group of this shard has blocked.
     Blocked(ShardId),
-    /// The jobs with this first key that need more time or memory than a light execution has.
+    /// The jobs with this first key that need more time or memory than a *light* execution has,
+    /// which is all that a job gets while unrelated ones wait for it.
     Heavy(Option<Bytes>),
 }
 
@@ -111,6 +115,7 @@ impl BatchQueues {
             deadline,
             done,
         };
+        // Only blocking pops have more time than `PATIENT`.
         self.add((queue_kind, left > PATIENT), vec![waiting]);
         let stops = |_| Err(Failure::unknown("the server stops"));
         if let Ok(report) = timeout(left, &mut report).await {

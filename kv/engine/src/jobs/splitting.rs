@@ -2,9 +2,9 @@
 //! those jobs' places in the lock queues. This limits head-of-line blocking in `txn_batch.rs`.
 //!
 //! Waiting costs the time of all jobs that could go on. Splitting costs log entries, and under
-//! overload batches would multiply. So only a stall counts, in which no further key becomes free.
-//! The limit of a stall is a multiple of the time that a batch takes by itself. That limit grows
-//! with the share of the jobs that need the blocked keys.
+//! overload batches would multiply. So only a *stall* counts: a time in which no further key
+//! becomes free. A batch endures a stall for at least a *brief wait*, which is a few times as long
+//! as a batch takes by itself. The more of its jobs need the blocked keys, the longer it waits.
 
 use super::bundle::Bundle;
 use super::plan::Plan;
@@ -85,7 +85,8 @@ impl Division {
         self.blocked > 0
     }
 
-    /// Whether the free jobs together have lost a brief wait for each blocked one.
+    /// Whether the time that all free jobs have lost in the stall adds up to one brief wait for
+    /// each blocked job.
     pub(super) fn should_split(self, stalled: Duration, brief_wait: Duration) -> bool {
         stalled * self.free >= brief_wait * self.blocked
     }
@@ -105,6 +106,8 @@ pub(super) fn keep_places(
     places.leave_except(&Vec::from_iter(blocked.keys().copied()));
     places.pass_on(priority);
     spawn(async move {
+        // A poll with only the blocked keys gives up the others. With no `hold`, the leader answers
+        // at once.
         let narrow = |(shard, keys)| {
             let request = PlaceRequest {
                 hold: Duration::ZERO,

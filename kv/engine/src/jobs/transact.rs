@@ -69,7 +69,8 @@ pub(crate) fn leader_execution(
     }
 }
 
-/// Decides from what a job has stored in its workspace whether to discard its outcomes and effects.
+/// Decides from what a job has stored in its workspace, the private copy of its keys, whether to
+/// discard its outcomes and effects.
 type RefusalRule = fn(&Workspace<'static>) -> bool;
 
 impl Transactor {
@@ -103,6 +104,7 @@ impl Transactor {
             Question::Programs(plans.iter().enumerate().map(encode).collect())
         };
         Ok(
+            // The first request is without the script's source, which the leader usually has.
             match self.queries.ask_one(address, question(false)).await? {
                 // In a request of its own, the script may wait for the disk.
                 QuestionReply::NoSource | QuestionReply::AskAlone => {
@@ -169,13 +171,15 @@ impl Transactor {
                 .await
         };
         let may_store = plan.job.may_store();
+        // A script's growth is not known in advance. A claim of one byte makes a shard check its
+        // quota. `|_| false` discards no result.
         let full = match try_with(may_store.then_some(1), |_| false).await {
             Err(full @ Failure::Full(_)) if may_store => full,
             result => return result.map(Option::unwrap_or_default),
         };
         // The claim to store data was refused, so the job is retried with smaller claims. At the
-        // quota a script may still move data and change deadlines. Far beyond it, it may read and
-        // delete, as one that releases a lock does.
+        // quota a script may still move data and change TTLs, which `Some(0)` claims. Far beyond
+        // it, it may read and delete, as one that releases a lock does. That claims `None`.
         let moves: RefusalRule = |workspace| workspace.adds && workspace.stores();
         for (stores, refuses) in [(Some(0), moves), (None, Workspace::stores)] {
             match try_with(stores, refuses).await {
@@ -190,8 +194,8 @@ impl Transactor {
     /// Locks the keys of jobs, calls `run` on a workspace with their values, and commits its
     /// changes.
     ///
-    /// `stores` is what the shards of scripts are [claimed](Claim::stores) for. `pops` collects the
-    /// pops that `run` computes.
+    /// `stores` is the growth that is [claimed](Claim::stores) against the quota in the shards of
+    /// scripts. `pops` collects the pops that `run` computes.
     pub(super) async fn under_locks<T: Send + 'static>(
         &self,
         plans: &[Arc<Plan>],
@@ -202,6 +206,7 @@ impl Transactor {
     ) -> Result<T, Failure> {
         let unnamed = Claim {
             stores,
+            // A script may read the wall clock.
             dated: true,
             ..Claim::default()
         };
@@ -226,6 +231,7 @@ impl Transactor {
                 } else {
                     deadline
                 },
+                // A transaction batch overrides the next two in `run`.
                 is_light: false,
                 max_reply_bytes: usize::MAX,
             };
@@ -250,6 +256,7 @@ impl Transactor {
             }
         }
         let options = Options {
+            // Anything but a plain write may compute for long, and so runs on another thread.
             blocks: plans.iter().any(|plan| plan.job.kind() != Kind::Write),
             wait_policy: parameters.waits.clone(),
             unnamed,
@@ -292,6 +299,7 @@ fn claims_of(plans: &[Arc<Plan>], parameters: &TxnParameters, unnamed: &Claim) -
             .map(|shard| (shard, waiter.places.name())),
         WaitPolicy::Always | WaitPolicy::Never => None,
     };
+    // In a claim, each key has a flag that says whether its value is fetched.
     for key in plans.iter().flat_map(|plan| plan.further_keys()) {
         let shard = slot::shard(&key, parameters.shards);
         if record.is_none_or(|(leader_shard, _)| leader_shard <= shard)

@@ -2,8 +2,11 @@
 //!
 //! The task of a queue calls [`BatchQueues::run`]. A batch whose keys are all in one group first
 //! tries optimistic execution at that group's leader. Otherwise it uses two-phase locking, and
-//! leaves out the jobs whose keys stay blocked. At the end each bundle gets its report, or returns
-//! to the queue.
+//! leaves out the jobs whose keys stay blocked. At the end each *bundle*, the jobs of one request
+//! or connection, gets its *report* of their outcomes, or returns to the queue.
+//!
+//! A job's *plan* has the keys that it is expected to need. A *receipt* is a forwarded request's
+//! report, stored with the commit. A *light* execution has only a few milliseconds.
 
 mod routing;
 
@@ -35,8 +38,9 @@ use world::clock::{Instant, now};
 use world::random::random_u64;
 use world::sync::{lock, spawn};
 
-/// These bits of a transaction's secret are 0 if the transaction is a batch of forwarded jobs. A
-/// new leader recognizes the open batches of its predecessors by that, and aborts them.
+/// These bits of a transaction's *secret*, the random part of its id, are 0 if the transaction is a
+/// batch of forwarded jobs. A new leader recognizes the open batches of its predecessors by that,
+/// and aborts them.
 pub(super) const BATCH_LEADER_MASK: u64 = 0xfff;
 
 struct TxnBatch<'a> {
@@ -79,8 +83,8 @@ impl BatchQueues {
         })
     }
 
-    /// Marks the group of a shard as silent until a probe of it ends. Meanwhile batches leave out
-    /// the jobs that need this group.
+    /// Marks the group of a shard as silent until it answers a ping, or that times out. Meanwhile
+    /// batches leave out the jobs that need this group.
     fn avoid(self: &Arc<Self>, shard: ShardId) {
         let cluster = self.transactor.cluster.with_timeout(Settings::TIMEOUT);
         let (queues, group) = (self.clone(), cluster.group_of(shard));
@@ -235,6 +239,7 @@ impl TxnBatch<'_> {
             None => QueuePlaces::new(cluster, priority, random_u64() & !mask),
         };
         let (queues, queue_key) = (self.queues.clone(), self.queue_key.clone());
+        // `stalled` below is how long the batch has waited without a further key becoming free.
         let (bundles, brief_wait) = (self.bundles(), queues.batch_time.brief_wait());
         let should_split = move |blocked: &BlockedKeys, stalled| {
             let (outcome_of, mut jobs) = (blocked_outcome(blocked), Division::default());
@@ -350,6 +355,7 @@ impl TxnBatch<'_> {
         // The leader can execute only jobs that can be sent to it, and only on its own keys. On hot
         // keys the validation would probably fail.
         if !plans.iter().all(|plan| plan.job.can_forward())
+            // `false`: the keys are not in several groups.
             || transactor.cluster.first_of(keys(), self.shards) != (Some(batch_leader.shard), false)
             || hot.of(keys()).is_some()
         {
@@ -472,6 +478,7 @@ impl TxnBatch<'_> {
             pops::compute(computed.as_ref(), done);
             reports
         };
+        // A script's growth is not known in advance. One byte makes a shard check its quota.
         let stores = plans.iter().any(|plan| plan.job.may_store()).then_some(1);
         let transactor = &self.queues.transactor;
         let mut reports = (transactor.under_locks(plans, &parameters, stores, pops, run)).await?;

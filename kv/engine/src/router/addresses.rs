@@ -1,6 +1,9 @@
 //! Keeps the router's addresses of the groups current, from the directory and the controllers'
 //! records. Configurations do not suffice: they have the addresses with which a group joined, and
 //! none of a group that left.
+//!
+//! The *directory* lists where the members of each group are. Every server and client keeps one,
+//! and its *finder* keeps that current by asking servers for theirs.
 
 use super::configuration::REFRESH_DEADLINE;
 use super::former_owner::LOOK_UP_SPACING;
@@ -23,7 +26,8 @@ impl Router {
             };
             let located = location.addresses();
             if located != group.located {
-                // An operator may have named the first members as clients reach them.
+                // While a group has its first members, the addresses with which it joined still
+                // count: an operator may have given those by which clients reach them.
                 let are_first = location
                     .members
                     .iter()
@@ -45,6 +49,7 @@ impl Router {
         let router = self.clone();
         world::sync::spawn(async move {
             let finder = router.ctrlers.finder();
+            // Records that requests to the group fail. A server then checks whether it is cut off.
             finder.suspect(group);
             let record = router.ctrlers.record(group, REFRESH_DEADLINE);
             let (record, ()) = join(record, finder.refresh()).await;

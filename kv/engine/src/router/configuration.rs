@@ -29,6 +29,7 @@ impl Router {
             }
             self.refresh();
             if self.error().is_some() {
+                // Records that requests to the controllers, which are group 0, fail.
                 self.ctrlers.finder().suspect(0);
             }
             failures += 1;
@@ -70,7 +71,9 @@ impl Router {
             let (cluster, ..) = self.ctrlers.cluster(REFRESH_DEADLINE).await?;
             self.cluster.get_or_init(|| cluster);
         }
-        // The servers with which a group has joined may all be silent by now.
+        // `None` asks for the latest configuration. That has the addresses with which each group
+        // has joined, and all may be silent by now. So `first_asked` waits until a controller was
+        // also asked for the current ones.
         let config = self.ctrlers.query(None, REFRESH_DEADLINE).await?;
         self.ctrlers.finder().first_asked().await;
         Ok(config)
@@ -90,7 +93,8 @@ impl Router {
         self.ctrlers.finder().note_groups(&config);
         for (group, info) in &config.groups {
             let known = state.groups.entry(*group).or_default();
-            // A record may have brought newer addresses. Only a new join replaces those.
+            // The controllers' record of the group may have brought newer addresses. Only a new
+            // join replaces those.
             if known.joined != info.servers {
                 known.joined.clone_from(&info.servers);
                 known.set_servers(&info.servers);

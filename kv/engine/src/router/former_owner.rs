@@ -1,6 +1,9 @@
 //! Finds a shard that the newest configuration does not lead to, as during a shard move. The shard
 //! may be with the group that a refusal named, or still with its former owner. `recover.rs` calls
 //! this after failed attempts.
+//!
+//! A *hint* here names the group to ask for a shard instead of its owner. It is no hint of a Raft
+//! leader or of a batch leader.
 
 use super::Router;
 use super::configuration::REFRESH_DEADLINE;

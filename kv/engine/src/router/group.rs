@@ -14,9 +14,10 @@ const FORWARD: Duration = Duration::from_secs(10);
 /// What the client knows of a group's servers.
 #[derive(Clone, Default)]
 pub struct Group {
-    /// The addresses with which the group joined, by the newest configuration.
+    /// The addresses with which the group joined the cluster, by the newest configuration.
     pub joined: Vec<String>,
-    /// The group's addresses in the directory, when that last changed. Empty if it has none.
+    /// The group's addresses in the *directory*, which servers keep of where all members are, when
+    /// that last changed. Empty if it has none.
     pub located: Vec<String>,
     /// The current addresses: those of `joined`, or newer ones from the directory or the
     /// controllers' record.

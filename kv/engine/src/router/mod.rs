@@ -73,21 +73,23 @@ struct State {
     /// Every group seen. Groups that have left are kept: they may still hold a shard that is
     /// moving.
     groups: BTreeMap<GroupId, Group>,
-    /// The group to ask for a shard instead of its owner, named by a refusal or by history.
-    /// Forgotten when a configuration changes the owner.
+    /// The group to ask for a shard instead of its owner, named by a refusal or by an old
+    /// configuration. Forgotten when a configuration changes the owner.
     hints: BTreeMap<ShardId, GroupId>,
-    /// Who owned a shard before a group got it, by history. `None`: nobody. Forgotten like a hint.
+    /// Who owned a shard before a group got it, according to old configurations. `None`: nobody.
+    /// Forgotten like a hint.
     former: BTreeMap<(ShardId, GroupId), Option<GroupId>>,
     /// Shards whose history is being read.
     looking_back: BTreeSet<ShardId>,
     /// Old configurations that were read.
     past: BTreeMap<ConfigNum, Arc<Config>>,
     links: BTreeMap<(GroupId, String), Link>,
-    /// How many changes of the directory the groups' addresses reflect. `None`: check it again.
+    /// How many changes of the *directory*, the servers' list of where all members are, the groups'
+    /// addresses reflect. `None`: check it again.
     followed: Option<u64>,
     /// The latest configuration is being requested.
     refreshing: bool,
-    /// Groups whose record is being requested.
+    /// Groups whose record at the controllers is being requested.
     looking_up: BTreeSet<GroupId>,
     /// Why the last request to the controllers failed.
     error: Option<String>,
@@ -292,6 +294,7 @@ impl Destination {
                 Request::Step { step, .. } => step.bytes(),
                 _ => 0,
             };
+            // This `deadline` is a length of time, and not an instant.
             let deadline = held + attempt_deadline(bytes, failures);
             let response = timeout(deadline, local.clone().call(request, deadline)).await;
             return response.map_err(|_| {

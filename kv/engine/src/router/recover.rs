@@ -1,7 +1,8 @@
 //! What the router learns from a failed attempt, and when the next one starts.
 //!
-//! Whoever retries a request calls [`Router::recover`] in between. That follows hints about leaders
-//! and moved shards, passes over servers that do not answer, and backs off.
+//! Whoever retries a request calls [`Router::recover`] in between. That follows *hints*, in which a
+//! refusal names the Raft leader or a shard's new group, passes over servers that do not answer,
+//! and backs off.
 
 use super::group::Group;
 use super::timing::backoff;
@@ -96,6 +97,7 @@ impl Router {
             RouteError::NotLeader(Some((_, leader))) => self.follow_leader(at, leader, failures),
             RouteError::NotLeader(None) => {
                 self.try_another(at);
+                // `fall_back` turns to the shard's former owner, which may still serve it.
                 match failures.is_multiple_of(BUSY_FAILURES) && self.fall_back(shard, at.group) {
                     true => Next::WhenFound,
                     false => Next::Later,
@@ -131,6 +133,7 @@ impl Router {
         let target = at.link.target();
         let at_once = self.with_group(at.group, |group| {
             if group.servers().iter().all(|known| known != leader) {
+                // The members have changed, so the unknown leader is asked where they are now.
                 self.ctrlers.finder().note_stranger(leader);
             }
             if !group.is_avoided(leader) {

@@ -2,14 +2,15 @@
 //! and a timer.
 //!
 //! Each connection adds one *share*: a run of writes, or the effects of scripts. The shares that
-//! wait become one step, which is retried under its sequence number like any other, and an unknown
-//! outcome reaches everybody in it. The step is not taken back before its time is over, since a
-//! late copy of it could still arrive. Only a share with more than the usual time is left out of
-//! further copies when its client is gone. On the cluster port a step has no sequence number,
-//! unless it has a pop.
+//! wait become one *step*: a request that is numbered in the session of one of their shards, and
+//! becomes one log entry. It is retried under that number, and an unknown outcome reaches everybody
+//! in it. The step is not taken back before its time is over, since a late copy of it could still
+//! arrive. Only a share with more than the usual time is *revocable*: it is left out of further
+//! copies when its client is gone. On the cluster port a step has no sequence number, unless it has
+//! a [pop](crate::pops).
 //!
-//! Shares that [copy](Work::Copies) stored values have entries of their own, so that other writes
-//! neither wait for their admission nor raise their limit.
+//! Shares that [copy](Work::Copies) stored values have entries of their own. So other writes do not
+//! wait until these are admitted, and quick writes do not raise the admission limit of slow ones.
 
 use super::{Recipient, ShardAddress, TimeClass};
 use crate::batcher::{BatchSender, Batcher};
@@ -68,7 +69,7 @@ struct Item {
 struct Sender {
     own_group: Option<Arc<dyn OwnGroup>>,
     cluster: Cluster,
-    /// The session shards whose last step was slow, and has had no answer.
+    /// The shards in whose sessions the last step was slow, and has had no answer.
     slow: Mutex<BTreeSet<ShardId>>,
     /// Most shares in an entry of copies, once such an entry has ended early. Each share that an
     /// entry does not reach costs its owner a round trip, so thousands of them would cost more than

@@ -24,7 +24,8 @@ pub(crate) const PATIENT: Duration = Duration::from_secs(600);
 pub(crate) enum TimeClass {
     /// At most the timeout of a command.
     Usual,
-    /// More than that timeout, as for a transaction whose client is kept waiting.
+    /// More than that timeout, as for an `EXEC` whose client gets held-back `QUEUED` replies
+    /// meanwhile, and so does not give up.
     Extended,
     /// More than [`PATIENT`].
     Patient,

@@ -1,9 +1,9 @@
 //! Batches the reads and scripts of all connections for one group into one query.
 //!
-//! A *question* is one read, probe or scan, or the scripts of one caller. It joins only a request
-//! that has not left yet. So the quorum round that confirms the answer begins after the question
-//! has arrived, which keeps reads linearizable. A question that gets no answer is retried by its
-//! owner.
+//! A *question* is one read, scan or *probe* (an `EXISTS` that waits for no lock), or the scripts
+//! of one caller. It joins only a request that has not left yet. So the quorum round that confirms
+//! the answer begins after the question has arrived, which keeps reads linearizable. A question
+//! that gets no answer is retried by its *owner*, the caller that has asked it.
 
 use super::{Recipient, ShardAddress};
 use crate::batcher::{BatchSender, Batcher};
@@ -145,7 +145,8 @@ impl BatchSender for Sender {
         };
         let permit = match self.cluster.gate().enter(admission).await {
             Ok(permit) => permit,
-            // Dropping the items makes their owners retry alone.
+            // The queries ahead have had no answer. Dropping the items makes their owners retry
+            // alone.
             Err(Refusal::Stalled) => return,
             Err(refusal) => {
                 let tell = |item: Item| drop(item.done.send(Err(refusal.into())));

@@ -1,5 +1,9 @@
 //! How a [`WriteSession`] handles each answer of a server: it settles the write, sends it again,
 //! replaces it by a filler, or ends the session. The session's task calls these methods.
+//!
+//! A *filler* is a write that does nothing but use up a number. A *gap* is the server's refusal of
+//! a write because an earlier number has not arrived. Each resending of all unanswered writes is a
+//! new *epoch*, and an attempt is `current` if it was sent in the latest.
 
 use super::{Attempt, Payload, WINDOW, WriteSession};
 use crate::answer::{Answer, RouteError};
@@ -29,6 +33,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> WriteSession<T, P> {
                 None
             }
             _ if epoch != self.epoch => None,
+            // `true`: the attempt is of the current epoch.
             Answer::RouteError(error) => self.failed(true, error),
             other => {
                 let what = format!("unexpected answer to Open: {other:?}");

@@ -33,7 +33,7 @@ pub const WINDOW: u64 = WINDOW_REPLIES;
 /// Most bytes of unanswered writes of one session. A larger write is sent alone.
 pub const WINDOW_BYTES: usize = 16 << 20;
 
-/// What the session's task has to do next.
+/// What the session's task has to do next. It is unrelated to the steps that become log entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<P = Vec<Op>> {
     /// Nothing until an answer, a new write or [`WriteSession::resume`].
@@ -62,7 +62,7 @@ pub struct WriteSession<T, P = Vec<Op>> {
     resend: bool,
     halted: bool,
     failures: u32,
-    /// Gaps in a row; see [`answers`].
+    /// How often in a row the server has refused a write because an earlier number had not arrived.
     gaps: u32,
     /// How many numbers after `acked` may be sent now. At most [`WINDOW`].
     window: usize,

@@ -14,7 +14,8 @@ pub struct Attempt {
     pub session: u64,
     /// The write's number in the session.
     pub seq: u64,
-    /// The session's epoch when the attempt was sent.
+    /// The session's *epoch* when the attempt was sent. That rises whenever all unanswered writes
+    /// have to be sent again.
     pub epoch: u64,
 }
 
@@ -101,7 +102,8 @@ impl<T: WriteHandle<P::Done>, P: Payload> NumberedWrite<T, P> {
         self.handle.as_ref().is_some_and(WriteHandle::wanted)
     }
 
-    /// See [`WriteHandle::is_withdrawn`].
+    /// Whether the caller has given up after the write was sent, and somebody else awaits its
+    /// result.
     pub fn is_withdrawn(&self) -> bool {
         self.handle.as_ref().is_some_and(WriteHandle::is_withdrawn)
     }

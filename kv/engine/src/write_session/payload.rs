@@ -65,7 +65,8 @@ impl Payload for Vec<Op> {
     }
 }
 
-/// A step whose shares may be withdrawn while it is in flight.
+/// A step whose *shares*, the writes of each connection in it, may be withdrawn while it is in
+/// flight.
 ///
 /// Its copies then differ. Whichever arrives first uses the number, and has a result for each share
 /// that is still wanted.
@@ -147,7 +148,7 @@ pub struct JobsPayload {
     pub deadline: Option<Instant>,
     /// For each job, its words if it is a [pop](crate::pops).
     pub pops: Vec<Option<Words>>,
-    /// See [`JobsRequest::locks`].
+    /// The jobs join the batches that take locks, and not those that execute optimistically.
     pub locks: bool,
 }
 
@@ -194,6 +195,7 @@ impl Payload for JobsPayload {
             locks,
         }
         .into();
+        // Without a deadline, the longest possible time is reported as left.
         let call = Call::AgedJobs(jobs, ages, left_ms.unwrap_or(u32::MAX)).into();
         Request::Txn { shard, call }
     }

@@ -2,7 +2,8 @@
 //! locks.
 //!
 //! One log entry in the primary shard decides the commit. That shard's leader then hands the other
-//! shards their changes, so the coordinator need not wait for them.
+//! shards their changes, so the coordinator need not wait for them. A *part* is the changes of one
+//! shard. Large ones are *staged*: their shards store them before the commit.
 
 use super::{Coordinator, LockLayout, LockingMode, refusal};
 use crate::cluster::lock_times::MAX_SKEW;
@@ -61,6 +62,8 @@ impl Coordinator<'_> {
             if workspace.shows_time {
                 Box::pin(self.while_renewing(self.await_clocks(workspace.now().unix_ms))).await;
             }
+            // A shard counts TTLs from the moment of its lock, so new TTLs get the lock's age
+            // added.
             let parts = workspace.take_parts_after(|shard| self.lock_times.age_ms(shard));
             world::show!(&Fact::Computed(
                 id,
@@ -158,8 +161,9 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Sends the commit to the primary shard, with the receipts of a batch if there are any. `adds`
-    /// says that the transaction does more than move data or change deadlines.
+    /// Sends the commit to the primary shard, with a batch's *receipts*, the stored replies to its
+    /// forwarded jobs, if there are any. `adds` says that the transaction does more than move data
+    /// or change TTLs.
     async fn decide(
         &self,
         id: TxnId,

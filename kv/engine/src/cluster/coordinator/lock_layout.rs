@@ -84,6 +84,7 @@ impl Coordinator<'_> {
         }
         match groups.is_empty() {
             true => Ok(()),
+            // `adds` is `false`: empty slices store no data.
             false => Box::pin(self.stage_all(id, false, groups)).await,
         }
     }

@@ -1,8 +1,8 @@
 //! How a coordinator builds and sends the steps that take locks, and records their replies.
 //!
 //! [`LockingState`](crate::locking::LockingState) says which shards to lock next. Here they are
-//! packed into at most one step for each group, and those steps are sent in parallel. A step that
-//! is granted also returns the states of its keys.
+//! packed into at most one *step*, or log entry, for each group, and those steps are sent in
+//! parallel. A step that is granted also returns the states of its keys.
 
 use super::lock_layout::MAX_LOOSE_SLICES;
 use super::many_keys::FurtherKeys;
@@ -25,6 +25,8 @@ impl Coordinator<'_> {
         shards: &[ShardId],
         by: LockOwner,
     ) -> Result<bool, Failure> {
+        // A group has little room for locks that have a row each, so many are moved into lists
+        // first.
         self.list_locks(MAX_LOOSE_SLICES).await?;
         let (steps, first) = (self.steps(shards, self.locking.reach()), shards[0]);
         let is_granted = self.lock_all(steps, by).await?;
@@ -89,6 +91,7 @@ impl Coordinator<'_> {
                     for &shard in shard_reads.keys() {
                         self.locking.granted(shard, id);
                         self.lock_times.locked(shard, sent..sent + round_trip);
+                        // Counts these locks for `list_locks`.
                         self.note_loose(shard);
                     }
                     self.step_packer.granted(shard_reads.len());
@@ -102,8 +105,9 @@ impl Coordinator<'_> {
                 }
                 Ok(StepReply::Stopped(Obstacle::Split)) => self.step_packer.split(),
                 Ok(other) => result = Err(refusal(other)),
-                // The step's session shard does not answer. A batch leaves out the jobs that need
-                // it.
+                // The step's first shard, in whose session it was sent, does not answer. A batch
+                // leaves out the jobs that need it, but (`false`) does not mark its group as
+                // silent.
                 Err(error @ (Failure::Unavailable(_) | Failure::Unknown(..)))
                     if now() < self.txn_deadline.deadline() =>
                 {

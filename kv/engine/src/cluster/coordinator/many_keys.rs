@@ -1,4 +1,5 @@
-//! How a coordinator locks more keys of a shard than one step may have: in slices.
+//! How a coordinator locks more keys of a shard than one step, which is one log entry, may have: in
+//! *slices*.
 //!
 //! The keys are cut into slices in their order, and each slice is one [`Step::LockMore`]. The
 //! groups proceed in parallel, and within a group the slices follow each other. A coordinator gets
@@ -83,6 +84,7 @@ impl Coordinator<'_> {
         for (shard, sent) in granted.into_iter().flatten() {
             // Each slice gives all keys of its shard a new lock time, so earlier reads are void.
             self.shard_reads.remove(&shard);
+            // A shard that has taken a slice keeps its locks in a list.
             self.lock_layout.listed(shard);
             self.locking.granted(shard, slicing.id);
             self.lock_times.locked(shard, sent..now());

@@ -140,8 +140,9 @@ impl Coordinator<'_> {
         (self.held.step(&cluster, shard, step).await).map_err(before_the_commit)
     }
 
-    /// Stages all changes, and returns what is left for the commit: an empty part for each shard.
-    /// With `is_cut` the changes are cut into slices, and otherwise each shard gets one slice.
+    /// Stages all changes, and returns what is left for the commit: an empty *part*, or write set,
+    /// for each shard. With `is_cut` the changes are cut into slices, and otherwise each shard gets
+    /// one slice.
     pub(super) async fn stage(
         &mut self,
         id: TxnId,
@@ -168,6 +169,7 @@ impl Coordinator<'_> {
             let has_it = level.has_reached(ORDERED_STAGED_MESSAGES, self.cluster.timeout() / 4);
             !self.while_renewing(has_it).await
         };
+        // `adds`: the transaction does more than move data or change TTLs.
         let (adds, empty) = (workspace.adds, Arc::<Part>::default());
         let empty_parts = parts.keys().map(|shard| (*shard, empty.clone())).collect();
         let (stored, mut groups) = (workspace.stored_lens(), BTreeMap::<_, Vec<_>>::new());
@@ -187,7 +189,8 @@ impl Coordinator<'_> {
         Ok(empty_parts)
     }
 
-    /// Stages the slices of all groups in parallel. For `adds`, see [`Step::Stage`].
+    /// Stages the slices of all groups in parallel. `adds` says that the transaction does more than
+    /// move data or change TTLs.
     pub(super) async fn stage_all(
         &mut self,
         id: TxnId,
@@ -237,7 +240,8 @@ impl Coordinator<'_> {
         let cluster = self
             .cluster
             .with_timeout(HEARTBEAT_INTERVAL + 2 * self.txn_deadline.elapsed());
-        // A group finishes its light shards in their order, so the last stands for them all.
+        // A *light* shard has so few keys that it shares requests with others. A group finishes
+        // those in their order, so the last stands for them all.
         let (mut awaited, mut light) = (Vec::new(), BTreeMap::new());
         for entry @ (shard, claim) in &self.claims {
             match slices::is_light(claim) {
@@ -245,8 +249,9 @@ impl Coordinator<'_> {
                 false => awaited.push(entry),
             }
         }
-        // Keys are freed in their order, and a read waits until its key is free. Unlike a poll, it
-        // takes no place in the lock queue, which would hold up the caller's next command too.
+        // Keys are freed in their order, and a read waits until its key is free. So this reads the
+        // last key, with no lock holder and without its value. Unlike a poll, a read takes no place
+        // in the lock queue, which would hold up the caller's next command too.
         let last = |(shard, claim): (&ShardId, &Claim)| {
             let last = claim.keys.keys().next_back();
             let last = Claim {

@@ -1,11 +1,15 @@
 //! How a coordinator waits when other transactions have its keys.
 //!
 //! Usually it holds no locks while it waits. It polls the lock queues of all its groups at once,
-//! and locks when each has given it the turn. If it is too large for that, or is being overtaken,
-//! it locks *in order* instead: it waits for one shard at a time, and holds only lower ones.
+//! and locks when each has given it the *turn*: its keys are free, and no waiter is ahead. If it is
+//! too large for that, or later waiters that hold locks overtake it, it locks *in order* instead:
+//! it waits for one shard at a time, and holds only lower ones.
 //!
 //! A transaction batch may also stop waiting, so that it can go on without the jobs whose keys are
-//! blocked.
+//! blocked. It does so after a long *stall*, a time in which no further key has become free.
+//!
+//! A *place* is the transaction's entry in one lock queue. A lock is *lasting* once it has been
+//! held for a second. That ends a poll early, unless the poll is *patient*.
 
 use super::{Coordinator, LockingMode};
 use crate::cluster::lock_queue::{BatchWaiter, BlockedKeys, WaitPolicy, still_locked};
@@ -178,6 +182,7 @@ impl Coordinator<'_> {
             };
             stalled >= waiter.brief_wait && (waiter.should_split)(&blocked, stalled)
         };
+        // `false`: the group is not silent, since it has named the blocked keys.
         match self.batch_waiter().is_some_and(should_split) {
             true => self.blocked(blocked, false).map_or(Ok(()), Err),
             false => Ok(()),

@@ -1,5 +1,8 @@
 //! Computes the leader hints in the reports of a transaction batch. They tell each job's server
 //! where to send the next jobs on the same keys. The batch calls this when it ends.
+//!
+//! A key is *hot* if a job that needs locks has changed it lately. Batches on such keys do not try
+//! optimistic execution.
 
 use super::TxnBatch;
 use crate::jobs::bundle::{Bundle, Slot};
@@ -31,6 +34,7 @@ impl TxnBatch<'_> {
             if last.has_changed
                 && (last.shows_time || transactor.cluster.first_of(keys.iter(), self.shards).1)
             {
+                // `hot` serves as a plain set, so the shards given here mean nothing.
                 hot.set(
                     &keys,
                     0,
@@ -93,6 +97,7 @@ impl TxnBatch<'_> {
         }
         match outcome {
             JobOutcome::Done(_) => {
+                // A job other than a plain write has changed its keys, so they keep a batch leader.
                 let is_busy = plan.job.kind() != Kind::Write && lock(&plan.last).has_changed;
                 is_busy.then_some(BatchLeader {
                     shard: first,
