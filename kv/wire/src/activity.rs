@@ -1,5 +1,8 @@
 //! Trace events that clients and servers emit for the simulation, which uses them to check
 //! invariants and to explain a failure. They are not evaluated outside the simulation.
+//!
+//! A *place* is a waiter's entry in a leader's lock queue, and a [`Ticket`] is its priority and
+//! name.
 
 use crate::api::{Op, Request};
 use crate::lock_queue::Ticket;
@@ -16,7 +19,7 @@ pub enum Activity {
     Write(Vec<Op>),
     /// A request to the server at an address.
     Call(String, Request),
-    /// A request that its caller has given up, and that a fault site still delivers late.
+    /// A request that its caller has given up, and that an injected fault still delivers late.
     LateCall(String, Request),
     /// The life of a coordinator or another owner of a ticket, with the keys that it wants.
     Coordinator(Ticket, Vec<Bytes>),
@@ -39,10 +42,10 @@ pub enum QueueEvent {
     Unnumbered(u64),
     /// A place no longer waits for this key, because its transaction has locked it.
     KeyLocked(u64, Bytes),
-    /// A place begins (`true`) or ceases (`false`) to wait at a lasting lock. Meanwhile it holds up
-    /// no other waiter.
+    /// A place begins (`true`) or ceases (`false`) to wait at a lock that has been held for a
+    /// second. Meanwhile it holds up no other waiter.
     Stuck(u64, bool),
-    /// The step of a place may lock these keys.
+    /// The leader lets a place's request for these locks into the log, since nobody is ahead of it.
     Passed(u64, Vec<Bytes>),
     /// The owner of a place has not polled again in time.
     Lapsed(u64),

@@ -76,8 +76,8 @@ pub enum Request {
         /// Most bytes of the replies together. Longer replies are answered with only their size.
         limit: u64,
     },
-    /// Lists the keys of a shard, in bounded steps. A key that exists throughout the scan is found.
-    /// Any member may be asked.
+    /// Lists the keys of a shard, a bounded number at a time. A key that exists throughout the scan
+    /// is found. Any member may be asked.
     Scan {
         /// The shard.
         shard: ShardId,
@@ -97,17 +97,19 @@ pub enum Request {
     Members,
     /// Asks the leader to change the members.
     ChangeMembers(MemberChange),
-    /// Executes a step, exactly once. Feature level 3.
+    /// Executes a step exactly once: writes to several shards of the group, or a phase of a
+    /// transaction, in one log entry. Feature level 3.
     #[doc(hidden)]
     Step {
-        /// The session shard.
+        /// The shard that stores the session.
         shard: ShardId,
         /// The session, and the step's number in it.
         seq: Seq,
         /// The step.
         step: Arc<Step>,
     },
-    /// A request about a transaction that needs no session. Feature level 3.
+    /// A request that is no step, such as a batch of reads, a long poll, or a notice about a
+    /// transaction. Feature level 3.
     #[doc(hidden)]
     Txn {
         /// The shard that the request is addressed to.
@@ -115,7 +117,8 @@ pub enum Request {
         /// The request.
         call: Box<Call>,
     },
-    /// A request about the feeds of shards. Feature level 3.
+    /// A request about the feeds of shards: their queues of key changes and pub/sub messages.
+    /// Feature level 3.
     #[doc(hidden)]
     Feed(Arc<FeedRequest>),
     /// Like `Scan`, but for another database than 0, or only for keys of one kind. Feature level 3.
@@ -205,7 +208,7 @@ pub enum Response {
     Keys {
         /// Keys that exist.
         keys: Vec<Bytes>,
-        /// Where the next step begins; `None`: these were the shard's last.
+        /// Where the next request begins; `None`: these were the shard's last.
         next: Option<u64>,
     },
     /// To RedisPorts.

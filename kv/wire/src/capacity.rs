@@ -3,6 +3,9 @@
 //! A transaction that fits into one log entry has fixed limits. Those of a larger one depend on its
 //! coordinator's memory, so only the coordinator checks them: members with different amounts of
 //! memory would diverge. [`Size`] tells which case a write is.
+//!
+//! *Work* is a budget for computation, in units of about one copied byte. A computation is *heavy*
+//! if it takes more than some milliseconds, so that a coordinator does it and not a member.
 
 use crate::op::{MAX_BATCH, MAX_VALUE, Op, check_key};
 use crate::op::{MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_LARGE_BYTES, MAX_LARGE_KEYS};
@@ -10,7 +13,7 @@ use kv_thresholds::Threshold;
 
 /// Most keys of one log entry.
 pub const MAX_KEYS: usize = 16 << 10;
-/// Most shards that one step locks or flushes. Below feature level 4 this also limits a whole
+/// Most shards that one log entry locks or empties. Below feature level 4 this also limits a whole
 /// transaction.
 pub const MAX_SHARDS: usize = 256;
 /// A transaction with more keys than this needs admission: it waits until its coordinator runs only
@@ -65,7 +68,7 @@ impl Capacity {
         }
     }
 
-    /// Most bytes of pages that a computation may fetch.
+    /// Most bytes of pages, the nodes of collections, that a computation may fetch.
     pub fn fetched(self) -> usize {
         self.read.max(2 * MAX_FOUND_BYTES)
     }
@@ -143,7 +146,7 @@ impl Size {
     }
 }
 
-/// Whether a transaction with this many keys locks them in slices.
+/// Whether a transaction with this many keys locks them in *slices*, one log entry for each.
 pub fn are_many(keys: usize) -> bool {
     keys > 2 * Threshold::SliceKeys.get()
 }

@@ -12,9 +12,9 @@ use kv_redis::{KeyspaceMut, Write};
 /// Most bytes of the current value that the reply to a failed comparison contains.
 pub const MAX_ACTUAL: usize = 4 << 10;
 
-/// The error with which a member refuses more than [light
-/// work](kv_thresholds::Threshold::LightWork). A coordinator then executes the command, outside the
-/// group's log.
+/// The error with which a member refuses a command that exceeds its
+/// [budget](kv_thresholds::Threshold::LightWork) of some milliseconds. A coordinator then executes
+/// the command, outside the group's log.
 pub const HEAVY: &str = "the command is too much work for one log entry or one read";
 
 /// The beginning of the error with which a member refuses to send a value above [`MAX_VALUE`].
@@ -45,7 +45,7 @@ pub trait Atomic: KeyspaceMut {
         MAX_BATCH_BYTES
     }
 
-    /// Is called before each Redis command is executed.
+    /// Is called before each Redis command, so that a workspace can raise its budget for it.
     fn begins(&mut self, _op: &kv_redis::Op) {}
 
     /// Whether a key is unchanged since it had `version`, which may be the version of an absent

@@ -1,10 +1,12 @@
 //! The messages of feeds, which carry key changes to watchers and pub/sub messages to subscribers.
-//! From feature level 3 on.
+//! From feature level 3 on. A *watch* is a stream of key changes, unrelated to Redis's `WATCH`.
 //!
 //! A feed is a queue of numbered rows in one shard, for one [`Topic`]. Commands append entries to
-//! it when they are applied. A reader subscribes with [`Call::Join`], and then long-polls each
-//! group from its [`Position`]. [`FeedRequest`] also reads and sets the per-shard settings, such as
-//! keyspace notifications and eviction limits. `kv/docs/internals.md` has the design.
+//! it when they are applied; these are not Raft's entries. A reader subscribes with [`Call::Join`],
+//! and then long-polls each group from its [`Position`], which is a *pull*. A *filter* is a channel
+//! or a pattern that clients subscribe to. [`FeedRequest`] also reads and sets the per-shard
+//! settings, such as keyspace notifications and eviction limits. `kv/docs/internals.md` has the
+//! design.
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
@@ -77,6 +79,7 @@ impl Topic {
 /// The shards in which messages for a filter can arise, in a cluster of `total` shards. `None`
 /// means all of them.
 pub fn sources(Filter { kind, name }: &Filter, total: u32) -> Option<[ShardId; 2]> {
+    // A keyspace notification arises in the shard of the key that its channel names.
     let key = subject(name);
     let is_anywhere = *kind == Kind::Pattern || name.starts_with(KEYEVENT);
     (!is_anywhere).then(|| [slot::shard(name, total), slot::shard(key, total)])
@@ -241,8 +244,8 @@ pub enum Call {
     Pause,
     /// Replaces the shard's [`Pause`], if this one is greater. Level 4.
     SetPause(Pause),
-    /// Like `Pull`. A mark stands for the positions of all shards of the last call, so a request
-    /// with a mark needs to name only one shard.
+    /// Like `Pull`. A [`Mark`] stands for the positions of all shards of the last call, so a
+    /// request with a mark needs to name only one shard. This is unrelated to following a Redis.
     Follow(Topic, Option<Mark>),
 }
 

@@ -22,6 +22,17 @@
 //! - [`feed`]: change streams and pub/sub messages.
 //! - [`limits`] and [`capacity`]: how large a write or a transaction may be.
 //!
+//! # Terms
+//!
+//! - A *member* is a server of a group, and a *row* is a key and value in its store.
+//! - A key's *version* rises with each change. It is the index of the log entry that changed or
+//!   locked the key, plus an offset of the shard.
+//! - A *deadline* is the time at which a key or a hash field expires, not the timeout of a request.
+//! - *Log time* is the clock that a group's leader stamps into its entries. TTLs count by it.
+//! - The *quota* is the most data that a group accepts.
+//! - *Work* is a budget for computation, in units of about one copied byte. *Light* work takes some
+//!   milliseconds, and a member does it. *Heavy* work is left to a transaction's coordinator.
+//!
 //! # Compatibility
 //!
 //! Messages and log entries are encoded with postcard, which identifies fields and variants by

@@ -1,5 +1,7 @@
 //! Checks of a write's size. Clients run them before sending, and servers check the same limits.
 //! Each error text names the limit. [`bounded`] protects servers while they decode a request.
+//!
+//! A *batch* here is the list of operations of one atomic write.
 
 use crate::capacity::{Capacity, Size};
 use crate::op::{MAX_BATCH, MAX_STRING, Op, check_key, check_write};

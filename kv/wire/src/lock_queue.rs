@@ -5,7 +5,8 @@
 //! All queues are ordered by [`Ticket`], so older commands go first in every group. The queues
 //! exist only in the leaders' memory.
 //!
-//! A *lasting lock* is one that has been held for a second.
+//! A *place* is a waiter's entry in a queue. It has the *turn* when its keys are free and no waiter
+//! is ahead of it. A *lasting lock* is one that has been held for a second.
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -76,7 +77,8 @@ pub struct QueueStatus {
     /// The requested keys whose locks have lasted for a second.
     pub lasting_keys: Vec<Bytes>,
     /// The lowest primary shard among the lock holders that this place has waited for, if any is
-    /// known. It helps to choose a common batch leader.
+    /// known. It helps conflicting transactions to agree on one leader that commits them in
+    /// batches.
     pub lowest_holder_primary: Option<ShardId>,
     /// Later waiters that may hold locks go first. The transaction must lock shard after shard too,
     /// or it could starve.

@@ -1,5 +1,8 @@
 //! Why a group could not execute a step or a script. The engine chooses the command's next route by
 //! this reason.
+//!
+//! A *step* is a request that becomes one log entry. Its *session shard* stores its reply for
+//! retries.
 
 use ctrler_client::config::ShardId;
 use serde::{Deserialize, Serialize};

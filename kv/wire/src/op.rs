@@ -2,6 +2,8 @@
 //!
 //! The Rust client and the Redis ports turn commands into [`Op`]s. [`execute`](crate::execute)
 //! applies them to keys, and returns an [`Outcome`] for each.
+//!
+//! A *batch* here is one write: a list of operations that take effect together or not at all.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -100,14 +102,14 @@ impl Op {
         matches!(self, Op::Redis(kv_redis::Op::Write(write)) if write.is_flush())
     }
 
-    /// Whether the operation [stores](Op::stores) data that the cluster did not have, instead of
-    /// only moving data between keys.
+    /// Whether the operation [stores](Op::stores) data that the cluster did not have. One that only
+    /// moves data between keys, such as `RENAME`, may exceed the disk quota a little.
     #[doc(hidden)]
     pub fn adds(&self) -> bool {
         self.stores() && !matches!(self, Op::Redis(op) if op.only_moves())
     }
 
-    /// The request's words, if the operation is a command on collections.
+    /// The command's name and arguments, if it is logged in that form, as those on collections are.
     #[doc(hidden)]
     pub fn words(&self) -> Option<&kv_redis::Words> {
         match self {

@@ -1,9 +1,9 @@
-//! The encoding of a script or a `MULTI` that another server is to execute.
+//! The encoding of a *program*: a script or a `MULTI` that another server is to execute.
 //!
 //! The server of the client's connection encodes the program, and sends it either for optimistic
-//! execution ([`Question::Programs`](crate::question::Question::Programs)) or to a batch leader
-//! ([`EncodedJob`](crate::txn_batch::EncodedJob)). The order of fields and variants is the wire
-//! format.
+//! execution ([`Question::Programs`](crate::question::Question::Programs)) or to the leader that
+//! commits conflicting transactions in batches ([`EncodedJob`](crate::txn_batch::EncodedJob)). The
+//! order of fields and variants is the wire format.
 
 use crate::op::Op;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub struct EncodedProgram<'a> {
     pub steps: Vec<EncodedStep<'a>>,
 }
 
-/// One command of an [`EncodedProgram`].
+/// One command of an [`EncodedProgram`]. It is unrelated to a [`Step`](crate::step::Step).
 #[derive(Serialize, Deserialize)]
 pub enum EncodedStep<'a> {
     /// A command on keys.

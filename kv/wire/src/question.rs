@@ -36,13 +36,14 @@ pub struct Questions {
 pub enum Question {
     /// Executes a read-only command on keys of this shard.
     Read(ShardId, Read),
-    /// Like `EXISTS` of one key, but a locked key counts as one that exists.
+    /// Like `EXISTS` of one key, but a locked key counts as one that exists, so it never waits. A
+    /// blocking pop asks this first, so that an empty key costs no log entry.
     Probe(ShardId, Bytes),
-    /// Executes programs optimistically, one after the other, on a workspace with the group's keys.
-    /// Each is an encoded [`EncodedProgram`](crate::program::EncodedProgram).
+    /// Executes scripts and `MULTI`s optimistically, one after the other, on a private copy of the
+    /// group's keys. Each is an encoded [`EncodedProgram`](crate::program::EncodedProgram).
     Programs(#[serde(deserialize_with = "bounded")] Vec<Bytes>),
-    /// Like [`Call::ReadKeys`](crate::txn::Call::ReadKeys) without a lock holder. The number is the
-    /// reply budget for values, in bytes.
+    /// Reads the states of the claim's keys for a transaction that takes no locks. The number is
+    /// the most bytes of values in the answer.
     ReadKeys(ShardId, Box<Claim>, u64),
     /// Lists keys of these shards. The numbers are the cursor to start from, and about how many
     /// keys are wanted.
@@ -66,8 +67,8 @@ pub enum QuestionReply {
     Reply(Reply),
     /// To a read whose reply exceeds [`Questions::limit`]: the size of that reply in bytes.
     Long(u64),
-    /// To programs: the outcomes of a prefix of them, at least of one. If there are effects, the
-    /// outcomes are valid only once the caller has committed those.
+    /// To programs: the outcomes of the first ones, at least of one. If there are [`Effects`], a
+    /// read set and a write set, the outcomes are valid only once the caller has committed those.
     Computed(Vec<Vec<Outcome>>, Option<Box<Effects>>),
     /// The leader cannot execute the first program optimistically, for this reason.
     Stopped(Obstacle),

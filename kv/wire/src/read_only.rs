@@ -1,7 +1,8 @@
-//! Makes a cluster read-only while it follows a Redis.
+//! Makes a cluster read-only while it *follows* a Redis, the *source*, as its replica.
 //!
-//! A shard follows while its [pause](crate::feed::Pause) lasts. From level 6 on, it then refuses
-//! the writes of everybody but the copier (`kvctl follow`), since a new copy would delete them.
+//! A shard follows while its [pause](crate::feed::Pause) lasts, which stops its wall clock. From
+//! feature level 6 on, it then refuses the writes of everybody but the *copier* (`kvctl follow`),
+//! since a new copy would delete them.
 //!
 //! The state machine checks a write where it takes effect: in its log entry, or in the commit of
 //! its transaction. So once every shard has its pause and is found empty, no other client's write
@@ -17,7 +18,7 @@ pub const READ_ONLY: &str = "READONLY You can't write against a cluster that fol
     `kvctl follow finish` cuts over, and `kvctl follow cancel` ends following without the copier. \
     `kvctl follow` of 0.5.0 is refused too: restart it with the new kvctl";
 
-/// Marks the transactions of a copier, as the upper half of their secrets.
+/// Marks the transactions of a copier, as the upper half of their [secrets](TxnId::secret).
 const COPIER: u64 = 0xc091_e2f0 << 32;
 
 /// Turns a random number into a transaction secret that has the copier's mark.
@@ -29,6 +30,7 @@ pub fn copier_secret(random: u64) -> u64 {
 /// are not: they belong to the cluster itself.
 fn is_copied(key: &[u8]) -> bool {
     match database::split(key) {
+        // Of the hidden database, only the hash with the libraries of functions is copied.
         (database::CODE, name) => name == database::LIBRARIES[1].as_bytes(),
         _ => true,
     }

@@ -33,6 +33,7 @@ pub fn hashed(key: &[u8]) -> &[u8] {
 
 /// The hash slot of a key: [`crc16`] of its [hashed] part, modulo 16 384.
 pub fn slot(key: &[u8]) -> u32 {
+    // `bare` strips the prefix of the key's database, so a name has one slot in all databases.
     u32::from(crc16(hashed(kv_redis::database::bare(key)))) % SLOTS
 }
 

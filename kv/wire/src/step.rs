@@ -7,6 +7,10 @@
 //! idempotent. Every result uses up the number and is stored, even a refusal: a late copy must not
 //! execute after the reason for the refusal has passed. Logs contain steps and sessions contain
 //! their results, so variants are only appended.
+//!
+//! A *run* is a list of consecutive writes, and a *share* is what one connection adds to an entry
+//! that many share. A *claim* lists a transaction's keys in one shard, and a *part* has its changes
+//! there. Its *primary shard* has the record that decides it. "Level 4" is a feature level.
 
 use crate::limits::{bounded, size};
 use crate::lock_queue::QueueStatus;
@@ -37,8 +41,8 @@ pub enum SessionKey {
     Writes(ShardId),
     /// The session for the steps that have this session shard.
     Steps(ShardId),
-    /// One of several sessions for the [jobs](crate::txn_batch::JobsRequest) that go to this
-    /// shard's batch leader, with its index.
+    /// One of several sessions, with its index, for the [jobs](crate::txn_batch::JobsRequest) on
+    /// hot keys that are forwarded to this shard's leader.
     Jobs(ShardId, u8),
 }
 
@@ -59,8 +63,8 @@ pub enum Step {
     Nothing,
     /// Executes writes in their order, until one meets an [`Obstacle`].
     Run(#[serde(deserialize_with = "bounded")] Vec<AtomicWrite>),
-    /// Begins a transaction with this secret. Locks the claimed keys in the session shard, which
-    /// becomes the primary shard, and opens the commit record there.
+    /// Begins a transaction with this [secret](TxnId::secret). Locks the claimed keys in the
+    /// session shard, which becomes the primary shard, and opens the commit record there.
     Begin(u64, Claim),
     /// Locks a transaction's keys in a shard other than its primary shard.
     Lock(TxnId, Claim),
@@ -105,8 +109,8 @@ pub enum Step {
     /// Deletes the keys of one database in these shards, or of all databases for `None`. Skips a
     /// shard that is in another group, is moving, has locks, or has keys that must stay. Level 4.
     Flush(BTreeSet<ShardId>, Option<u8>),
-    /// Commits a transaction batch and stores its receipts in sessions of the session shard, or
-    /// does neither. Level 5.
+    /// Commits a *transaction batch*, the jobs of many clients as one transaction, and stores their
+    /// replies as receipts in sessions of the session shard, or does neither. Level 5.
     CommitBatch(
         #[serde(deserialize_with = "bounded")] Vec<Receipt>,
         BatchCommit,
@@ -122,7 +126,8 @@ pub enum BatchCommit {
     Commit {
         id: TxnId,
         parts: Parts,
-        /// Whether the batch does more than move data or change deadlines.
+        /// Whether the batch adds data, as in [`Step::CommitAll`]. If not, it may exceed the quota
+        /// a little.
         adds: bool,
     },
 }
@@ -182,7 +187,8 @@ pub enum StepReply {
     Full(String),
     /// Nothing happened: the step exceeds the limit that the text names, or is malformed.
     Invalid(String),
-    /// To `Call::Pages` and `Call::Blocks`: the pages that exist, each with its number.
+    /// To `Call::Pages` and `Call::Blocks`: the nodes of the collection or the pieces of the string
+    /// that exist, each with its number.
     Pages(Vec<(u64, Bytes)>),
     /// To `Call::Await`.
     Presence(Presence),
@@ -363,7 +369,8 @@ impl Step {
             || self.parts().any(Part::stores)
     }
 
-    /// Whether the step belongs to a transaction that needs the wall-clock time.
+    /// Whether the step belongs to a transaction that needs the wall-clock time. A leader proposes
+    /// it only if it knows that time from a majority's clocks.
     pub fn is_dated(&self) -> bool {
         self.claims().any(|claim| claim.dated) || self.parts().any(Part::is_dated)
     }
@@ -375,6 +382,7 @@ impl Step {
     /// The reason names the limit.
     pub fn check(&self) -> Result<(), String> {
         match self {
+            // The argument multiplies the limits of one run.
             Step::Run(_) => self.check_writes(1),
             Step::Shared(_) => self
                 .check_effects()

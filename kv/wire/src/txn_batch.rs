@@ -28,7 +28,7 @@ pub struct JobsRequest {
     pub seq: Seq,
     #[serde(deserialize_with = "bounded")]
     pub jobs: Vec<EncodedJob>,
-    /// See [`BatchLeader::locks`].
+    /// Whether the jobs join a batch that takes locks, instead of an optimistic one.
     pub locks: bool,
 }
 
@@ -61,9 +61,10 @@ pub enum JobOutcome {
     Again,
     /// The batch leader does not have the source of the job's script.
     NoSource,
-    /// The group of this shard is unresponsive, or has a lasting lock on one of the job's keys.
+    /// The group of this shard is unresponsive, or one of the job's keys there has been locked for
+    /// a second.
     Blocked(ShardId),
-    /// The job needs more work or memory than it may use in a batch with other clients' jobs.
+    /// The job needs more time or memory than it may use in a batch with other clients' jobs.
     Heavy,
     /// The job's reply is too long for a receipt.
     Long,
@@ -82,8 +83,8 @@ pub struct JobsReport {
     /// Channels that stay locked until the batch's messages are sent, each with its shard.
     #[serde(deserialize_with = "bounded")]
     pub channels: Vec<(ShardId, Bytes)>,
-    /// For each job, the leader hint for further jobs on its keys, or `None` if those need no batch
-    /// leader. A receipt does not store the hints.
+    /// For each job, the *leader hint*: the batch leader to which further jobs on its keys should
+    /// go at once, or `None` if they need none. A receipt does not store the hints.
     #[serde(deserialize_with = "bounded")]
     pub leader_hints: Vec<Option<BatchLeader>>,
     /// Hashes of the batch's keys that now belong to this batch leader. A receipt does not store

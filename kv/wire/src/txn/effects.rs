@@ -16,7 +16,8 @@ pub struct Effects {
     pub read_set: Vec<ReadSetEntry>,
     /// The write set. A new TTL counts from the log entry that commits it.
     pub parts: Parts,
-    /// Whether the changes do more than move data or change deadlines.
+    /// Whether the changes add data. If they only move data or change TTLs, they may exceed the
+    /// group's disk quota a little.
     pub adds: bool,
 }
 
@@ -24,7 +25,8 @@ pub struct Effects {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadSetEntry {
     pub key: Bytes,
-    /// See [`KeyState::version`](super::KeyState::version).
+    /// The key's version when it was read. An absent key has one too, with the bit
+    /// [`ABSENT`](super::ABSENT).
     pub version: u64,
     /// The key's remaining TTL when it was read, unless the scripts have set a new one. A change
     /// with this same TTL leaves the stored deadline exactly as it is.
@@ -48,7 +50,7 @@ impl Effects {
             .ok()
     }
 
-    /// The bytes of all keys, values and notes.
+    /// The bytes of all keys, values and [notes](super::Part::notes).
     pub fn bytes(&self) -> usize {
         let changed = self.parts.values().map(|part| part.bytes());
         self.keys().map(Bytes::len).chain(changed).sum()

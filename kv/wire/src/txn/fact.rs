@@ -1,5 +1,7 @@
 //! Events that members and coordinators [show](world::show) to the simulation. From them it keeps a
 //! ledger of transactions, and checks locking and atomicity.
+//!
+//! Facts are only observed: the protocol never reads them, and production builds emit none.
 
 use super::{Parts, TxnId};
 use crate::feed::TransactionId;
@@ -20,14 +22,15 @@ pub enum Fact {
     Locked(TxnId, Vec<Bytes>),
     /// A transaction has released these keys, unless the same entry locks them for it again.
     Unlocked(TxnId, Vec<Bytes>),
-    /// A large transaction has locked, staged, applied or deleted a slice.
+    /// A large transaction has locked, staged, applied or deleted a [slice](super::slices): as many
+    /// of its keys or changes as one log entry takes.
     Staged(TxnId),
     /// A transaction has committed.
     Decided(TxnId),
     /// The following changes belong to this transaction, or with `None` to no transaction.
     Storing(Option<TransactionId>),
     /// The transaction of the last [`Fact::Storing`] has completed a change of this key, or sent a
-    /// note about it.
+    /// message or notification about it.
     Stored(Bytes),
     /// A key of a shard has got a new version. The flag is `true` if the key now exists without a
     /// deadline, and `false` if it may be absent.
@@ -45,6 +48,7 @@ pub enum Fact {
     OutcomeReported(TxnId, bool),
     /// The coordinator with this secret is gone, so none of its open attempts has an owner.
     CoordinatorEnded(u64),
-    /// The owner of the lock queue places with this ticket name is gone.
+    /// The waiter whose places in the lock queues have this [name](crate::lock_queue::Ticket::name)
+    /// is gone.
     WaiterEnded(u64),
 }

@@ -1,12 +1,20 @@
 //! Transactions over shards of several groups: their messages, and the parts of their coordinator
-//! that need no I/O. From feature level 3 on.
+//! that need no I/O. From feature level 3 on. "Level 4" on an item means that a group takes it from
+//! that [feature level](kv_redis::level) on.
 //!
 //! The protocol is two-phase locking with one commit record. The coordinator in `kv-engine` turns
-//! operations into [`Claims`], and locks those with [steps](crate::step). It loads the resulting
-//! [`ShardReads`] into a [`workspace`], and executes the commands there. That yields the write set,
-//! a [`Part`] for each shard. One log entry in the *primary shard* commits it, and that shard's
-//! leader then sends the other shards their parts in a [`Notice`]. So the coordinator may die at
-//! any time after the commit. `kv/docs/internals.md` has the rules.
+//! operations into [`Claims`], which list the keys in each shard, and locks those with
+//! [steps](crate::step). It loads the resulting [`ShardReads`] into a [`workspace`], and executes
+//! the commands there. That yields the write set, a [`Part`] for each shard. One log entry in the
+//! *primary shard* commits it, and that shard's leader then sends the other shards their parts in a
+//! [`Notice`]. So the coordinator may die at any time after the commit. `kv/docs/internals.md` has
+//! the rules.
+//!
+//! Changes that do not suit the commit's entry are *staged*: earlier entries store them in their
+//! shards, as [`slices`] that no reader sees. The record alone still decides the outcome.
+//!
+//! A collection is a B+ tree. Its *head* is the value of its key and holds the root, and the other
+//! nodes are numbered *pages*. A long string is fetched in *blocks* of a fixed size.
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
@@ -47,16 +55,18 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::sync::{Arc, LazyLock};
 
-/// The bytes that the deletion of a page counts, because every member reads the page.
+/// The size that a deleted page counts as. It takes little room in the log entry, but every member
+/// has to read the page to delete it.
 const DELETED_PAGE: usize = 512;
 
-/// Identifies a transaction.
+/// Identifies a transaction. Watchers get only its [`TransactionId`], which lacks the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId {
     /// The primary shard, which has the commit record. It is the lowest shard with which the
-    /// transaction began.
+    /// transaction began. A script may find keys in lower shards later.
     pub primary: ShardId,
-    /// The version of the entry that began the transaction.
+    /// The primary shard's version at the entry that began the transaction: that entry's log index,
+    /// plus an offset of the shard.
     pub version: u64,
     /// A random number that the coordinator has chosen, so that no other user can end the
     /// transaction.
@@ -72,8 +82,8 @@ impl From<TxnId> for TransactionId {
     }
 }
 
-/// A transaction's change of one key. Each TTL is the one that the key has afterwards, and `None`
-/// means that it does not expire.
+/// A transaction's change of one key. Each TTL is the one that the key has afterwards, counted from
+/// the moment of its lock. `None` means that it does not expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Deletes the key.
@@ -94,7 +104,8 @@ pub struct Overwrite {
     pub fresh: bool,
     /// The string grows to this length, with zeros.
     pub len: u64,
-    /// The changed ranges within that length, each as its offset and its new bytes.
+    /// The *runs*: the changed byte ranges within that length, each as its offset and its new
+    /// bytes.
     pub runs: Vec<(u64, Bytes)>,
 }
 
@@ -115,6 +126,7 @@ impl Change {
         }
     }
 
+    /// Estimates the size of the change, with 12 bytes of overhead for each page or run.
     fn bytes(&self) -> usize {
         match self {
             Change::Delete => 0,
@@ -129,7 +141,7 @@ impl Change {
         }
     }
 
-    /// Whether the change leaves a hash whose fields have deadlines.
+    /// Whether the change leaves a hash whose fields expire. Their deadlines are always Unix times.
     fn is_timed(&self) -> bool {
         matches!(self, Change::Patch(patch, _) if Lifetimes::of(patch.kind, &patch.head).is_some())
     }
@@ -138,6 +150,7 @@ impl Change {
         matches!(self, Change::Write(..))
     }
 
+    /// Whether the change may make the stored data grow, so that the quota applies to it.
     fn stores(&self) -> bool {
         matches!(
             self,
@@ -177,11 +190,12 @@ impl Change {
 /// A transaction's write set in one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// The changes of keys, in the order in which they are applied. A watched key may have several,
-    /// so that its watchers see each write.
+    /// The changes of keys, in the order in which they are applied. A key whose changes are
+    /// streamed to watchers (a [feed](crate::feed), not `WATCH`) may have one for each write.
     #[serde(deserialize_with = "few")]
     pub changes: SmallVec<(Bytes, Change), 1>,
-    /// Messages and keyspace notifications for subscribers, and events that affect pop returns.
+    /// Messages and keyspace notifications for subscribers, and events that affect *pop returns*,
+    /// which put back the elements of a pop whose reply was never sent. A `DEL` cancels those.
     pub notes: Vec<Note>,
 }
 
@@ -233,6 +247,7 @@ impl Part {
 
     /// The lowest feature level that can apply all of the part.
     pub fn level(&self) -> u32 {
+        // The cases go from the highest level to the lowest: 6, 5, 4 and 3.
         if (self.notes.iter()).any(|note| matches!(note, Note::Returns(..))) {
             return level::POP_RETURNS;
         }
@@ -248,7 +263,8 @@ impl Part {
         }
     }
 
-    /// Whether a key or a hash field gets a Unix time as its deadline.
+    /// Whether a key or a hash field gets a Unix time as its deadline. A leader proposes such a
+    /// part only if it knows the wall-clock time of a majority, which it stamps into the entry.
     pub fn is_dated(&self) -> bool {
         let mut deadlines = self.each().filter_map(Change::expires);
         deadlines.any(|at| at.unix_ms.is_some()) || self.each().any(Change::is_timed)
@@ -263,17 +279,19 @@ pub enum Notice {
     Renew,
     /// To the primary shard: aborts the transaction, unless it has committed.
     Abort,
-    /// To another shard: the transaction will never commit, so its locks are released.
+    /// To a shard with locks: the transaction will never commit, so they are released. Its
+    /// coordinator sends this, or the shard's own leader once it has found that there is no record.
     Release,
     /// From the primary shard to another one: the transaction has committed, with these changes.
     Finish(Arc<Part>),
     /// To the primary shard: all shards have finished the transaction, so its record is deleted.
     Forget,
-    /// To a shard that knows the outcome: applies or deletes one staged slice, and unlocks its
-    /// keys. The answer is `Done` when no slice is left. Level 4.
+    /// To a shard that has learnt the outcome, from the commit or another notice: applies or
+    /// deletes one staged slice, and unlocks its keys. The answer is `Done` when no slice is left.
+    /// Level 4.
     Proceed,
-    /// To the primary shard: the transaction is large, so it may last for ten minutes in all. Level
-    /// 4.
+    /// To the primary shard: the transaction is large, so it may last for ten minutes in all,
+    /// instead of 30 s. Level 4.
     Prolong,
 }
 
@@ -288,8 +306,8 @@ impl Notice {
     }
 }
 
-/// A request that is not a [step](crate::step::Step). The answer is a
-/// [`StepReply`](crate::step::StepReply).
+/// A request to a group that is not a [step](crate::step::Step), such as a read, a long poll or a
+/// notice. The answer is a [`StepReply`](crate::step::StepReply) all the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     /// Reads the states of keys in one shard.
@@ -301,63 +319,69 @@ pub enum Call {
         /// The reply budget: most bytes of values in the answer.
         room: u64,
     },
-    /// Waits at the leader, for a limited time, until it is the caller's turn at these keys of one
-    /// shard. A caller that will lock them takes its shards in ascending order.
+    /// Waits at the leader, for a limited time, until it is the caller's *turn* at these keys of
+    /// one shard: they are not locked, and no waiter goes first. A caller that will lock them takes
+    /// its shards in ascending order.
     Wait {
         keys: Vec<Bytes>,
-        /// Names the caller's place in the lock queue. If it will lock, this is the transaction's
-        /// secret.
+        /// A random name for the caller's place in the lock queue, and not a priority. If the
+        /// caller will lock, this is the transaction's secret.
         ticket: u64,
-        /// Whether the caller will lock the keys, instead of only writing them.
+        /// Whether the caller will lock the keys. If not, it only waits until they are free.
         locks: bool,
     },
-    /// Asks the primary shard whether a transaction has a record.
+    /// Asks the primary shard whether a transaction has a record, with a linearizable read.
     Ask(TxnId),
     /// Puts a notice into the log.
     Tell(TxnId, Notice),
     /// Reads pages of a collection, whether or not its key is locked.
     Pages(Fetch),
-    /// Reads the presence of a key without waiting. The given presence is ignored. A server sends
-    /// this to find the group of a shard.
+    /// Reads a key's [`Presence`]. Despite its name it does not wait, and the given presence is
+    /// ignored. A server sends it only to find out which group serves a shard.
     Await(Bytes, Presence),
     /// Puts notices for several shards of a group into one log entry. Level 4.
     TellAll(#[serde(deserialize_with = "bounded")] Vec<AddressedNotice>),
-    /// Asks the leader questions about any shards of its group.
+    /// Has the leader execute a batch of reads and optimistic scripts, in any shards of its group.
     Questions(Arc<Questions>),
-    /// Tells the leader which keys are awaited. The answer is `Over` if it does not know the set.
+    /// Updates the set of keys that the sender's blocked commands, such as `BLPOP`, wait for. The
+    /// answer is `Over` if the leader does not have the set, and the sender then makes a new one.
     Interest(Interest),
-    /// Waits at the leader, for a limited time, until an awaited key has changed. The answer is
-    /// `Over` if it does not know the set.
+    /// Waits at the leader, for a limited time, until a key of such a set has changed. The answer
+    /// is `Over` if the leader does not have the set.
     Poll(Poll),
     /// Like `Pages`, but reads a string in blocks of `width` bytes. Zeros at the end of a block are
     /// left out.
     Blocks(Fetch),
-    /// Polls the leader's lock queue. The leader holds the poll open until it has news.
+    /// Long-polls the leader's lock queue. The leader answers early if it is the caller's turn, or
+    /// if the caller has to change how it waits.
     Queue(QueueRequest),
-    /// Forwards jobs to a batch leader. Unlike other calls, this one is numbered in a session.
-    /// Level 5.
+    /// Forwards jobs to a batch leader. Unlike other calls, this one is numbered in a session. It
+    /// is no step, since it has no entry of its own: the batch's commit stores its reply. Level 5.
     Jobs(Arc<JobsRequest>),
     /// Asks the leader about an index, in all shards of its group. Only servers know the
     /// encoding. Level 5.
     Search(Bytes),
-    /// Like `Queue`, with a sequence number. It replaces that call where the leader knows it.
+    /// Like `Queue`, with a sequence number by which the leader ignores late copies. A leader of
+    /// release 0.5.0 cannot decode it, and is sent `Queue` instead.
     NumberedQueue(NumberedQueueRequest),
     /// Like `Jobs`, with the age of each job's command in microseconds, so that it keeps its
-    /// priority. The last member is for how many more milliseconds the sender waits.
+    /// priority. The last field is for how many more milliseconds the sender waits.
     AgedJobs(
         Arc<JobsRequest>,
         #[serde(deserialize_with = "bounded")] Vec<u64>,
         u32,
     ),
     /// Waits at the leader, for a limited time, until the clocks of a majority have passed this
-    /// Unix time in milliseconds. The answer is `Busy` if they have not yet.
+    /// Unix time in milliseconds. The answer is `Busy` if they have not yet. A coordinator sends it
+    /// before it commits a script that has read `TIME`, so that no later script sees an earlier
+    /// time.
     AwaitTime(u64),
 }
 
 /// A notice about a transaction, with the shard that it is for.
 pub type AddressedNotice = (ShardId, TxnId, Notice);
 
-/// Most pages that one [`Fetch`] names.
+/// Most pages that one [`Fetch`] names. `usual` is a threshold's value outside of tests.
 pub const MAX_FETCH: usize = Threshold::FetchPages.usual();
 
 /// A coordinator's request for pages of a collection, or blocks of a string, that its workspace is
@@ -369,8 +393,8 @@ pub struct Fetch {
     pub version: u64,
     /// The numbers of the pages or blocks.
     pub numbers: Vec<u64>,
-    /// For pages, the read-ahead: the first page may come with its whole aligned range of this many
-    /// numbers, a power of two. For a string, the bytes of a block.
+    /// This has two meanings. For a string, it is the bytes of a block. For pages, it is the
+    /// read-ahead, a power of two: with 8, a first page number 21 may bring the pages 16 to 23.
     pub width: u64,
 }
 
@@ -379,8 +403,10 @@ struct KeyUse<'a> {
     shard: ShardId,
     key: &'a Bytes,
     needs_value: bool,
-    /// This key's share of [`Claim::stores`].
+    /// The bytes that the operation adds at this key, for the quota. `None` means that nothing
+    /// grows, and 0 that it only moves data, as `RENAME` does.
     stores: Option<u64>,
+    /// The operation needs the wall-clock time, as `EXPIREAT` and `XADD` do.
     dated: bool,
 }
 
@@ -424,8 +450,10 @@ pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims 
 /// Whether an operation may read a value, or keep a part of it.
 fn needs_values(op: &Op) -> bool {
     match op {
+        // `Expect`, the check of a `WATCH`, compares only the key's version.
         Op::Put { .. } | Op::Delete { .. } | Op::Expect { .. } => false,
         Op::Append { .. } | Op::CompareAndSet { .. } => true,
+        // A `PUBLISH` claims its channel like a key, but reads no value.
         Op::Redis(op) if op.message().is_some() => false,
         Op::Redis(kv_redis::Op::Read(read)) => !matches!(read, Read::Exists(_)),
         Op::Redis(kv_redis::Op::Write(write)) => !matches!(

@@ -18,10 +18,11 @@ pub const ABSENT: u64 = 1 << 63;
 pub struct Claim {
     /// The keys, each with whether its value is needed.
     pub keys: ClaimedKeys,
-    /// About how many bytes the transaction adds to the shard, for the quota. `None` means that
-    /// nothing grows, and 0 that data are only moved there.
+    /// About how many bytes the transaction adds to the shard, for the group's disk quota. `None`
+    /// means that nothing grows, and 0 that data are only moved there, as by `RENAME`.
     pub stores: Option<u64>,
-    /// Whether the transaction needs the wall-clock time.
+    /// Whether the transaction needs the wall-clock time. A leader proposes such a lock only if it
+    /// knows that time from a majority's clocks.
     pub dated: bool,
 }
 
@@ -55,8 +56,8 @@ pub struct KeyState {
     pub len: u64,
     /// The remaining TTL, or `None` if the key does not expire.
     pub expires: Option<RemainingTtl>,
-    /// The value, if it was asked for and fitted into the reply budget. For a collection this is
-    /// its head.
+    /// The value, if it was asked for and the reply had room for it. For a collection this is its
+    /// *head*, which holds the root of its tree.
     pub value: Option<Bytes>,
     pub audience: Audience,
     pub kind: Kind,
@@ -68,7 +69,7 @@ pub struct KeyState {
 /// client are pushed back, unless a later change of the key has cancelled that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audience {
-    /// Whether a watch covers the key.
+    /// Whether a watch streams the key's changes. This is unrelated to Redis's `WATCH`.
     pub watched: bool,
     /// How many subscribers `PUBLISH` and `SPUBLISH` reach. The second count also holds the flags
     /// for pop returns, so read both with [`Audience::reached`].
@@ -94,7 +95,8 @@ impl Audience {
         self.subscribers[1] & Audience::POPPABLE != 0
     }
 
-    /// Clears the flag that depends only on the feature level of the key's group.
+    /// Clears the flag that depends only on the feature level of the key's group, so that the
+    /// validation of a read set can compare audiences across a rise of that level.
     pub fn at_any_level(mut self) -> Audience {
         self.subscribers[1] &= !Audience::POPPABLE;
         self
@@ -125,8 +127,8 @@ impl KeyState {
     }
 }
 
-/// A deadline as a duration. Deadlines are sent between groups in this form, because the log times
-/// of different groups are unrelated.
+/// A key's deadline as a duration. Deadlines are sent between groups in this form, because each
+/// group counts them by its own *log time*, the clock that its leaders stamp into entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemainingTtl {
     /// Milliseconds from the moment at which the key was locked or read.

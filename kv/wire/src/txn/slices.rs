@@ -6,7 +6,12 @@
 //! committed, each shard applies its slices. They are sorted by key, so a shard can unlock each key
 //! as soon as it is past it.
 //!
+//! To *stage* a slice is to store it in its shard, where no reader sees it before the commit.
 //! Slices are measured by *weight*: an estimate, in bytes, of what they cost a member.
+//!
+//! A *note* is a pub/sub message, a keyspace notification or another event in a write set.
+//! *Ordered* messages are those of `PUBLISH`. Their channels get the prefix [`ORDERED`], whose hash
+//! tag puts them all into one shard. A *run* is a changed byte range of a string.
 
 use super::{Change, Claim, Overwrite, Part};
 use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, MAX_VALUE};
@@ -194,6 +199,7 @@ struct Cutter {
 }
 
 impl Cutter {
+    /// Ends the current slice. `is_cut` says that its last change continues in the next one.
     fn end(&mut self, is_cut: bool) {
         let part = take(&mut self.part);
         self.done.push(Slice { part, is_cut });
@@ -223,7 +229,8 @@ impl Cutter {
 }
 
 /// Whether a part must be staged even if it is small. That is so if it changes parts of a string,
-/// or cuts pages off a collection, which only a group that takes slices can free.
+/// or detaches subtrees of a collection to be freed later, which [`CUT_PAGE`] marks. Both need
+/// feature level 4, whereas a commit record must suit a group of level 3.
 pub fn needs_staging(part: &Part) -> bool {
     let cuts = |change: &Change| matches!(change, Change::Patch(patch, _) if patch.pages.contains_key(&CUT_PAGE));
     part.each()
@@ -268,6 +275,7 @@ pub fn needs_level_5(part: &Part) -> bool {
 pub fn of_part_by_channel(mut part: Part, stored_len: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
     part.changes.sort_by(|a, b| a.0.cmp(&b.0));
     part.notes.sort_by(|a, b| a.subject().cmp(b.subject()));
+    // 0: no room is set aside to keep the messages in one slice.
     cut(part, |note| note.subject(), 0, stored_len)
 }
 
@@ -309,6 +317,7 @@ fn cut(
         }
         for (number, fragment) in fragments(change).into_iter().enumerate() {
             if number > 0 {
+                // The change continues in the next slice.
                 cutter.end(true);
             }
             let part = cutter.room_for(weight(&key, &fragment, stored_len(&key)));
@@ -330,9 +339,10 @@ fn staged_weight(Slice { part, .. }: &Slice) -> usize {
 
 /// Joins the slices of a group's shards into one list.
 ///
-/// The entry that brings the transaction's outcome applies at once every light slice that is the
-/// only one of its shard. When those exceed what one entry may change, each further shard gets an
-/// empty slice in front, which leaves its changes to later entries.
+/// If a shard's only slice is *light*, at most a quarter of the usual weight, the entry that brings
+/// the transaction's outcome applies it at once. When such slices together exceed what one entry
+/// may change, each further shard gets an empty slice in front, which leaves its changes to later
+/// entries.
 pub fn of_group(shards: Vec<(ShardId, Vec<Slice>)>) -> Vec<(ShardId, Slice)> {
     let (mut joined, mut at_once) = (Vec::new(), 0);
     for (shard, slices) in shards {

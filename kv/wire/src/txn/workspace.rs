@@ -8,6 +8,11 @@
 //! results are then discarded: the caller fetches the missing data into a clean workspace, and
 //! executes again. For optimistic execution on a group's leader, the workspace has a [`Source`]
 //! instead, from which it loads keys and pages on demand.
+//!
+//! A collection's *head* is the value of its key, with the root of its B+ tree, and *pages* are the
+//! other nodes. A long string is held in *blocks* of a fixed size. *Work* is a budget for
+//! computation, in units of about one copied byte. An execution that exceeds the light budget of
+//! some milliseconds is repeated as a *heavy* one, with a budget of seconds.
 
 mod blocks;
 mod keyspace;
@@ -73,10 +78,10 @@ struct Key {
     is_new: bool,
     /// The current write has used the key, so the undo log has its earlier state.
     is_used: bool,
-    /// Elements that were popped from the key may still be returned to it.
+    /// The key may have *pop returns*: elements go back to it if a pop's reply is never sent.
     is_popped: bool,
-    /// How many removals were noted for pop returns. After 255, further ones are not noted, so they
-    /// cancel no return.
+    /// How many removals of elements, as by `SREM`, were noted so that those are not returned.
+    /// After 255, further ones are not noted, so they cancel no return.
     removals: u8,
     /// The keyspace notifications that are enabled in the key's shard.
     classes: Classes,
@@ -172,8 +177,8 @@ pub struct Workspace<'a> {
     /// Whether the transaction is large, so that an execution may take long.
     pub is_long: bool,
     pub capacity: Capacity,
-    /// Whether the changes must suit groups of level 3: strings are written whole, and all changes
-    /// fit into one entry.
+    /// Whether the changes must suit groups of feature level 3: strings are read and written whole,
+    /// not in blocks, and all changes fit into one entry.
     pub is_whole: bool,
     /// The most bytes that a command may [allocate](kv_redis::Keyspace::allocate), or `None` for no
     /// limit.
@@ -181,7 +186,7 @@ pub struct Workspace<'a> {
     /// The largest allocation that was refused for exceeding `heap`. Unless this is 0, the
     /// execution must be discarded, and repeated with more memory.
     pub missing_heap: usize,
-    /// The read-ahead of other long strings has been triggered. It happens only once.
+    /// Once a long string is missed whole, similar ones are fetched too. This happens only once.
     has_read_strings_ahead: bool,
     /// A command has used a key whose popped elements may still be returned.
     has_popped_keys: bool,
@@ -193,9 +198,10 @@ pub struct Workspace<'a> {
     /// The key states from which missing keys are guessed. See [`Workspace::guess_keys`].
     models: Option<Arc<BTreeMap<Bytes, KeyState>>>,
     keys: IndexMap<Bytes, Key>,
-    /// The write set so far. Pending changes in `keys` are added to it later.
+    /// The write set so far, by shard. Pending changes in `keys` are added to it later.
     parts: Parts,
     now: Now,
+    /// The feature level, which decides how commands behave.
     level: u32,
     /// The bytes of values that were read or built, which [`Capacity::read`] limits.
     pub spent: usize,
@@ -209,7 +215,7 @@ pub struct Workspace<'a> {
     /// A script has read the workspace's wall-clock time, so no later script may see an earlier
     /// one.
     pub shows_time: bool,
-    /// The receipts to store in the entry that commits the changes.
+    /// For a transaction batch: the replies to forwarded requests, which its commit stores.
     pub receipts: Vec<Receipt>,
     /// Bytes of stored pages that were replaced or deleted.
     replaced: usize,
@@ -244,10 +250,11 @@ impl Workspace<'_> {
         self.keys.reserve(keys);
     }
 
-    /// Adds the keys of a claim, with the states that were read for them.
+    /// Adds the keys that a claim names in one shard, with the states that were read for them.
     pub fn add(&mut self, shard: ShardId, claim: &Claim, shard_read: ShardRead) {
         self.now.unix_ms = self.now.unix_ms.max(shard_read.unix_ms);
         let key = |((name, needed), key_state): ((&Bytes, &bool), KeyState)| {
+            // `needed` says whether the commands need the key's value.
             let may_fetch_blocks = *needed && !self.is_whole;
             let key = Key::new(
                 shard,

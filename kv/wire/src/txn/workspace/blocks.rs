@@ -1,6 +1,8 @@
-//! Long strings in a workspace. Only the blocks that commands use are fetched, and only the bytes
-//! that change are added to the write set. So a `SETRANGE` or an `APPEND` does not move the whole
-//! string.
+//! Long strings in a workspace, which are divided into *blocks* of a fixed size. Only the blocks
+//! that commands use are fetched, and only the bytes that change are added to the write set. So a
+//! `SETRANGE` or an `APPEND` does not move the whole string.
+//!
+//! Blocks are fetched and cached like the pages of a collection, so names with `page` cover both.
 
 use super::{Key, Workspace};
 use crate::op::MAX_VALUE;
@@ -122,11 +124,13 @@ impl Workspace<'_> {
         all.ok_or_else(|| "a part of a string is not fetched yet".to_owned())
     }
 
+    /// Returns a byte range of a string that is held in blocks. Fails if one of them is missing.
     pub(super) fn read_blocks(
         &mut self,
         name: &Bytes,
         range: Range<usize>,
     ) -> Result<Bytes, String> {
+        // Joining the blocks copies them, which counts against the budget for computation.
         self.spend(range.len() as u64)?;
         let numbers = spans(range.clone()).map(|(number, _)| number).collect();
         let blocks = self.blocks(name, numbers).inspect_err(|_| {

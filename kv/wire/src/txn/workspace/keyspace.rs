@@ -1,5 +1,9 @@
 //! Implements the keyspace traits of `kv-redis` for the workspace, so that every Redis command runs
 //! on it unchanged. Reads record the data that are missing, and writes become pending changes.
+//!
+//! A *page* is a node of a collection's tree, and a *patch* is a change of its pages and of its
+//! head, the key's value. A *pop return* puts back the elements of a pop whose reply was never
+//! sent. `count` charges the limit on bytes of values, and `spend` the budget for computation.
 
 use super::{Key, MAX_REPLACED, TOO_MUCH, Workspace};
 use crate::capacity::Capacity;
@@ -93,6 +97,7 @@ impl Keyspace for Workspace<'_> {
     }
 
     fn roam(&mut self) -> Result<(), String> {
+        // A command may read keys that it does not name, as `SORT BY` does: they count as missing.
         Ok(())
     }
 }
@@ -180,6 +185,7 @@ impl KeyspaceMut for Workspace<'_> {
     }
 
     fn renew(&mut self, key: &Bytes) {
+        // The key has got a new TTL, even if that happens to equal what was left of the old one.
         if let Some(key) = self.keys.get_mut(key) {
             key.kept_ttl = None;
         }
@@ -190,6 +196,7 @@ impl KeyspaceMut for Workspace<'_> {
     }
 
     fn may_cut(&self) -> bool {
+        // A large removal may detach subtrees unread, which the leader frees later.
         self.is_heavy && !self.is_whole
     }
 
@@ -208,6 +215,7 @@ impl KeyspaceMut for Workspace<'_> {
     fn delete(&mut self, key: &Bytes) -> Result<bool, String> {
         let exists = self.key(key)?.state.exists();
         if exists {
+            // No value and no deadline.
             self.replace(key, None, None)?;
         }
         Ok(exists)

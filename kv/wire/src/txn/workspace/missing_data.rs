@@ -4,6 +4,9 @@
 //! them with [`Workspace::supply`], or locks further keys and builds a new workspace. Each
 //! repetition costs a round trip and the whole execution, so pages are read ahead and missing keys
 //! are guessed.
+//!
+//! A *page* is a node of a collection's tree. The fixed-size *blocks* of a long string are fetched
+//! in the same way, and count as pages here.
 
 use super::{Key, Workspace};
 use crate::txn::{ABSENT, Fetch, KeyState};
@@ -55,6 +58,8 @@ impl FetchedPages {
     /// ahead, which leaves the rest of the limit for pages that are needed.
     fn width(&self, numbers: &[u64], until: usize) -> u64 {
         let fits = |width: &u64| {
+            // The number of aligned ranges that the pages fall into. These are no blocks of a
+            // string.
             let blocks = numbers.chunk_by(|a, b| a / width == b / width).count();
             blocks as u64 * width <= self.covered / 4 && self.bytes < until
         };
@@ -201,8 +206,8 @@ impl Workspace<'_> {
         }
     }
 
-    /// Takes over the work budget of an earlier workspace, and its fetched pages for the keys that
-    /// have not changed since.
+    /// Takes over the [work](Workspace::work) budget of an earlier workspace, and its fetched pages
+    /// for the keys that have not changed since.
     pub fn inherit(&mut self, earlier: Self) {
         (self.work, self.is_heavy) = (earlier.work, earlier.is_heavy);
         for (

@@ -1,6 +1,10 @@
-//! Optimistic execution at a group's leader. The workspace has direct access to the group's rows
-//! through a [`Source`], so it loads keys and pages on demand and never has to execute again for
-//! them.
+//! Optimistic execution at a group's leader. A coordinator that misses a key or a page has to fetch
+//! it and execute again. Here the workspace has direct access to the group's rows through a
+//! [`Source`], so it loads them on demand, and executes only once.
+//!
+//! A *page* is a node of a collection's B+ tree, and a *block* is a fixed-size piece of a long
+//! string. *Work* is the budget that keeps an execution to some milliseconds. Its unit is about one
+//! copied byte.
 
 use super::{Key, Workspace};
 use crate::txn::{ABSENT, KeyState};
@@ -10,15 +14,17 @@ use kv_redis::channels::Classes;
 use kv_redis::collection::ROW_WORK;
 use std::sync::Arc;
 
-/// Stands in for the version that changed keys will get, which is unknown before the commit. No
-/// stored key has this version.
+/// Stands in for the version that a key gets if it is written, which is unknown before the commit.
+/// It is the highest version below the [`ABSENT`] bit, so the key counts as existing, and no stored
+/// key has it.
 const CHANGED: u64 = ABSENT - 1;
 
 /// A consistent snapshot of one group's keys. A method returns `None` if it cannot supply the data,
-/// for example because the key is locked. The source itself records the reason.
+/// for example because the key is locked. The source itself records the reason, which the leader
+/// reports so that the engine can choose another route.
 pub trait Source: Sync {
-    /// Returns the key's shard, the keyspace notifications that are enabled there, and the key's
-    /// state.
+    /// Returns the key's shard, the keyspace notifications that are enabled there (each shard
+    /// stores that setting), and the key's state.
     fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, KeyState)>;
 
     /// Returns a page of a collection, or a block of a string, that [`Source::key`] has returned.
@@ -27,8 +33,8 @@ pub trait Source: Sync {
 }
 
 impl<'a> Workspace<'a> {
-    /// An empty workspace at the wall-clock time `unix_ms`, which loads each key from `source` when
-    /// it is first used.
+    /// An empty workspace at the feature level `level` and the wall-clock time `unix_ms`, which
+    /// loads each key from `source` when it is first used.
     pub fn with_source(source: &'a dyn Source, level: u32, unix_ms: u64) -> Workspace<'a> {
         let mut workspace = Workspace::new(level);
         (workspace.source, workspace.now.unix_ms) = (Some(source), unix_ms);
@@ -40,8 +46,8 @@ impl<'a> Workspace<'a> {
         self.source.is_some()
     }
 
-    /// Whether the workspace has a source and yet ran out of work, or missed a key or a page.
-    /// Executing again would not help then.
+    /// Whether the workspace has a source, and has used up its work budget or was refused a key or
+    /// a page. Executing again would not help then, so the script has to take another route.
     pub fn is_stuck(&self) -> bool {
         self.source.is_some()
             && (self.work == 0 || !self.missing_keys.is_empty() || self.has_missing_pages())
@@ -58,14 +64,17 @@ impl<'a> Workspace<'a> {
             return Err("a key is locked, or in another group".to_owned());
         };
         let read = key_state.value.as_ref().map_or(0, Bytes::len) as u64;
+        // `ROW_WORK` is the fixed cost of one lookup in the store.
         self.work = self.work.saturating_sub(ROW_WORK + read);
+        // The last argument lets a long string be read in blocks, which needs feature level 4.
         let key = Key::new(shard, CHANGED, classes, key_state, !self.is_whole);
         self.keys.insert(name.clone(), key);
         Ok(true)
     }
 
-    /// Loads a page of a known key from the source. Returns `None` if there is no source or it
-    /// cannot supply the page, and `Some(None)` if the page does not exist.
+    /// Loads a page of a known key from the source, and caches it. Returns `Some(None)` if the page
+    /// does not exist. Returns `None` if there is no source, it cannot supply the page, or the key
+    /// has no pages. The caller charges the work for the page.
     pub(super) fn load_page(&mut self, name: &Bytes, number: u64) -> Option<Option<Bytes>> {
         let key = self.keys.get_mut(name)?;
         let page = self.source?.page(key.shard, name, number)?;

@@ -35,11 +35,12 @@ impl Workspace<'_> {
 
     /// Executes one of several writes. If an operation fails, the write is rolled back.
     pub fn run_write(&mut self, ops: &[Op]) -> Vec<Outcome> {
+        // Replies of any size fit.
         self.run_write_within(ops, &|_| true)
     }
 
-    /// Like [`Workspace::run_write`], with a reply budget. If `fits` refuses the bytes of the
-    /// replies, the write is rolled back and the result is empty.
+    /// Like [`Workspace::run_write`], with a limit on the replies. If `fits` refuses their bytes,
+    /// the write is rolled back and the result is empty.
     pub fn run_write_within(&mut self, ops: &[Op], fits: &dyn Fn(usize) -> bool) -> Vec<Outcome> {
         self.begin_write();
         self.adds |= ops.iter().any(Op::adds);
@@ -67,8 +68,8 @@ impl Workspace<'_> {
         }
     }
 
-    /// Keeps the current write, and calls [`Workspace::end_write`] for the keys that it has used.
-    /// Returns those keys, sorted.
+    /// Keeps the current write. Of the keys that it has used, those whose every change must be seen
+    /// go to the write set now, as in [`Workspace::end_write`]. Returns the used keys, sorted.
     ///
     /// # Errors
     /// The reason names a limit. The write is undone.

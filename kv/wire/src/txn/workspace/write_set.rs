@@ -3,6 +3,10 @@
 //!
 //! A key's changes are normally merged into one, at the end. [`Workspace::end_write`] adds them
 //! earlier where somebody must see each write.
+//!
+//! A *watched* key is one whose changes are streamed to watchers, which is unrelated to `WATCH`. A
+//! *note* is a message, a keyspace notification, or an event for *pop returns*, which put back the
+//! elements of a pop whose reply was never sent.
 
 use super::{Key, Workspace};
 use crate::op::MAX_BATCH_BYTES;
@@ -127,6 +131,7 @@ impl Workspace<'_> {
 
     /// The write set, for keys that were all read just now.
     pub fn into_parts(mut self) -> Parts {
+        // No time has passed since the read, so the TTLs need no correction.
         self.take_parts_after(|_| 0)
     }
 
@@ -144,7 +149,8 @@ impl Workspace<'_> {
         }
     }
 
-    /// The weight of `parts`, or `None` if one log entry cannot take them.
+    /// The weight of `parts`, which estimates in bytes what they cost a member to apply, or `None`
+    /// if one log entry cannot take them.
     pub fn weight_in_one_entry(&self, parts: &Parts) -> Option<usize> {
         let stored = self.stored_lens();
         let weigh = |part: &Arc<Part>| slices::weight_of(part, stored);
