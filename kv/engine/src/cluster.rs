@@ -52,8 +52,8 @@ pub use unlocked::ReplyFits;
 
 use crate::answer::RouteError;
 use crate::cluster_level::ClusterLevel;
-use crate::engine::InDoubtWrites;
 use crate::failure::Failure;
+use crate::in_doubt::InDoubtWrites;
 use crate::local::LocalServer;
 use crate::overload;
 use crate::pops;

@@ -20,7 +20,6 @@
 mod admission;
 mod burst;
 mod calls;
-mod in_doubt;
 mod parts;
 mod port;
 mod read;
@@ -32,8 +31,6 @@ mod together;
 mod writes;
 
 pub use burst::{Burst, JoinResult, RunSize};
-pub(crate) use in_doubt::InDoubtWrite;
-pub use in_doubt::InDoubtWrites;
 // `are_spread` and `one_slot` check whether keys are in one hash slot.
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;
@@ -44,6 +41,7 @@ pub use writes::{TentativeWrite, Write, Writes};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::in_doubt::InDoubtWrites;
 use crate::job::Job;
 use crate::jobs::Jobs;
 use crate::local::OwnGroup;

@@ -45,6 +45,7 @@ mod cluster;
 mod cluster_level;
 mod engine;
 mod failure;
+mod in_doubt;
 mod job;
 mod jobs;
 pub mod local;
@@ -69,11 +70,11 @@ pub use cluster::{
 };
 pub use cluster_level::ClusterLevel;
 pub use engine::{
-    Burst, BurstResult, BurstResults, Caller, Context, Engine, InDoubtWrites, JoinResult, Port,
-    Programs, Read, Reads, RunSize, SentBurst, TentativeWrite, Work, Write, Writes, are_spread,
-    one_slot,
+    Burst, BurstResult, BurstResults, Caller, Context, Engine, JoinResult, Port, Programs, Read,
+    Reads, RunSize, SentBurst, TentativeWrite, Work, Write, Writes, are_spread, one_slot,
 };
 pub use failure::Failure;
+pub use in_doubt::InDoubtWrites;
 pub use job::{Allowance, Job, JobResult, PlainJob};
 pub use jobs::{BatchLeaderQueue, SenderTimes};
 pub use priority::Priority;

@@ -255,6 +255,7 @@ async fn a_read_of_more_keys_than_a_transaction_can_have_shows_one_moment() {
             }
         };
         let beside_writes = tokio::select! {
+            biased;
             replies = reader.exchange(&read, Duration::from_secs(60)) => replies,
             () = writing => unreachable!("it goes on for ever"),
         };

@@ -11,8 +11,8 @@
 use super::Cluster;
 use super::places::{PlaceRequest, QueuePlaces};
 use super::txn_deadline::TxnDeadline;
-use crate::engine::InDoubtWrite;
 use crate::failure::Failure;
+use crate::in_doubt::InDoubtWrite;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;

@@ -5,9 +5,10 @@
 //! in time, so they fail fast, or that a write is *in doubt*, because it may still take effect, so
 //! they wait for its outcome.
 
-use super::{Context, InDoubtWrite, Port};
+use super::{Context, Port};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::in_doubt::InDoubtWrite;
 use crate::job::Job;
 use crate::overload;
 use crate::timeouts::{StepDeadline, WaitTarget};

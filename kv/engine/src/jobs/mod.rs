@@ -34,8 +34,8 @@ pub(crate) use leader_hints::AttemptGuard;
 pub(crate) use transact::leader_execution;
 
 use crate::cluster::{Cluster, WaitPolicy};
-use crate::engine::InDoubtWrites;
 use crate::failure::Failure;
+use crate::in_doubt::InDoubtWrites;
 use crate::job::Job;
 use crate::priority::Priority;
 use crate::retry_loop::{RoutedTask, follow_routes};

@@ -7,8 +7,8 @@
 
 use super::plan::{LearnedPatterns, Plan};
 use crate::cluster::{Cluster, Computation, LONG_RUN, Options, WaitPolicy};
-use crate::engine::InDoubtWrites;
 use crate::failure::Failure;
+use crate::in_doubt::InDoubtWrites;
 use crate::job::Allowance;
 use crate::pops;
 use crate::priority::Priority;

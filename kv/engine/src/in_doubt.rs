@@ -32,11 +32,11 @@ impl InDoubtWrites {
     }
 
     /// One of the in-doubt writes. `None`: the next write need not wait.
-    pub(super) fn first(&self) -> Option<InDoubtWrite> {
+    pub(crate) fn first(&self) -> Option<InDoubtWrite> {
         lock(&self.0).first().cloned()
     }
 
-    pub(super) fn remove(&self, write: &InDoubtWrite) {
+    pub(crate) fn remove(&self, write: &InDoubtWrite) {
         lock(&self.0).remove(write);
     }
 
