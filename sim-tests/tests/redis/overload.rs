@@ -104,9 +104,10 @@ async fn a_flood_for_a_group_that_is_down_leaves_room_for_the_other() {
     .await;
 }
 
-/// Slow disks let only some dozens of transactions a second through.
+/// Slow disks and small batches let only some dozens of transactions a second through.
 #[simulated::test]
 async fn under_overload_each_transaction_takes_effect_or_is_refused_in_time() {
+    Threshold::BatchScripts.lower(16);
     Threshold::AdmittedJobs.lower(8);
     on(2, |cluster| async move {
         slow_down_disks(&cluster);
