@@ -250,7 +250,7 @@ async fn a_read_of_more_keys_than_a_transaction_can_have_shows_one_moment() {
         let (mut reader, mut writer) = (proxy(1).await, proxy(2).await);
         let read = commands(&format!("mget {low} {high}{absent}"));
         let writing = async {
-            for n in 0u64.. {
+            for n in 0..u64::MAX {
                 ask(&mut writer, &format!("mset {low} {n} {high} {n}")).await;
             }
         };
