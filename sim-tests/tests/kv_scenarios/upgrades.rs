@@ -235,3 +235,32 @@ async fn no_shard_stays_frozen_for_a_group_that_stays_behind() {
     assert_eq!(cluster.level(3, 1).await, Some(PREVIOUS));
     cluster.nodes.finish().await;
 }
+
+/// Every shard remembers a pop, so none can move to a group of the previous level.
+#[simulated::test]
+async fn a_group_that_joins_without_a_member_takes_the_level_of_the_cluster_in_the_end() {
+    let options = KvOptions {
+        groups: 2,
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    cluster.settled().await;
+    for shard in 0..cluster.config().await.shards.len() as u32 {
+        let key = String::from_utf8(cluster.key_of(shard, 0)).expect("text");
+        for line in [format!("rpush {key} job"), format!("lpop {key}")] {
+            crate::redis::say(&cluster, sim_tests::sim::RedisPort::Proxy, &line).await;
+        }
+    }
+    cluster.leader(2).await;
+    cluster.kill_group(2);
+    for node in [1, 2] {
+        cluster.nodes.start(cluster.key(2, node));
+    }
+    cluster.join(&[2]).await;
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(cluster.level(2, 1).await, Some(PREVIOUS));
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(cluster.level(2, 1).await, Some(NEWEST));
+    cluster.settled().await;
+    cluster.nodes.finish().await;
+}

@@ -118,7 +118,8 @@ impl Work {
                 };
                 if let Ok(config) = next
                     && let Some(command) = plan::entering(after, &config)
-                    && (after > 0 || self.mover.take_cluster_level().await)
+                    && let readable = self.mover.replica.readable_level()
+                    && (after > 0 || self.mover.take_cluster_level(readable).await)
                 {
                     match self.mover.propose(command).await {
                         Ok(Ack::Done) => {

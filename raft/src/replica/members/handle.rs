@@ -189,6 +189,11 @@ impl<M: Machine> Replica<M> {
         (self.common_level()).max(self.shared.options.least_peer_level())
     }
 
+    /// The highest feature level that the builds of all members which were reached can read.
+    pub fn level_of_reached_members(&self) -> u32 {
+        self.shared.members.lowest_level(u32::MAX)
+    }
+
     /// Where a member is reached, if this one knows it.
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.shared.members.address(node)

@@ -232,11 +232,17 @@ impl Roster {
     /// The highest feature level that the builds of all members can read; 0 if one of them was not
     /// reached yet.
     pub(crate) fn common_level(&self) -> u32 {
+        self.lowest_level(0)
+    }
+
+    /// The lowest of the feature levels that the members' builds can read. A member that was not
+    /// reached yet counts as `unreached`.
+    pub(crate) fn lowest_level(&self, unreached: u32) -> u32 {
         let members = lock(&self.known).membership.members();
         let levels = lock(&self.levels);
         let level = |node: &NodeId| match *node == self.options.node {
             true => self.options.level,
-            false => levels.get(node).copied().unwrap_or(0),
+            false => levels.get(node).copied().unwrap_or(unreached),
         };
         members.iter().map(level).min().unwrap_or(0)
     }
