@@ -1,5 +1,9 @@
 //! Builds the reply to `FT.SEARCH` or `FT.AGGREGATE` at the coordinator, after the last search
 //! pass. RESP2 gets a flat array and RESP3 gets nested maps, as in Redis.
+//!
+//! A *hit* is a matching document. Its *columns* are the values that its group's leader has
+//! computed for it: for `FT.SEARCH`, the named vector distances and the value of `SORTBY`. Its
+//! *loaded* document has the other values that the reply shows.
 
 use crate::columns::Source;
 use crate::document::{Row, Value, print};
@@ -28,8 +32,10 @@ impl ScatterGather {
 fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Reply {
     let (mut total, mut results) = (search.total, Vec::new());
     match &request.output {
+        // `FT.SEARCH`. The hits are sorted already, and cut to the *page* that `LIMIT` selects.
         Output::Page(page) => {
             for hit in search.hits {
+                // `.0` is the key's version. Nothing is loaded if the reply needs no document.
                 let loaded = search.loaded.remove(&hit.key).unwrap_or_default().1;
                 let mut parts = vec![("id", Reply::Bulk(hit.key.clone()))];
                 parts.extend((page.has_scores).then(|| ("score", Reply::Double(print(hit.score)))));
@@ -42,6 +48,8 @@ fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Re
                 results.push(parts);
             }
         }
+        // `FT.AGGREGATE`. `begin` is the leaders' part of its pipeline: the leading filters, and a
+        // partial grouping or sorting. `finish` is the rest.
         Output::Rows(pipeline) => {
             // The nearest neighbours are known only after the merge, so the leaders could not begin
             // the pipeline on them.
@@ -49,6 +57,7 @@ fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Re
                 Some(_) => pipeline.begin(search.hits.iter()),
                 None => search.hits,
             };
+            // After a `GROUPBY`, `total` becomes the number of rows that it has made.
             let rows = pipeline.finish(hits, &mut total).into_iter();
             results.extend(rows.map(|row| vec![("extra_attributes", row.reply())]));
         }
@@ -72,11 +81,13 @@ fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Re
 }
 
 /// Returns the values that a result shows, from the columns of its hit and its `loaded` document.
-/// As in Redis, the values by which it was found and sorted come first.
+/// As in Redis, the vector distances and the value of `SORTBY` come first.
 fn shown(request: &Request, page: &Page, hit: Hit, loaded: Row) -> Row {
     let mut row = Row::default();
+    // `page.shown` is the list of `RETURN`. Without one, the whole document is shown.
     let Some(named) = &page.shown else {
         let first = hit.row.0.into_iter();
+        // A column has the form by which it is sorted, which may be case-folded.
         let prefer_loaded = |(name, value): (Bytes, Value)| {
             let value = loaded.get(&name).cloned().unwrap_or(value);
             (name, value)
@@ -85,6 +96,7 @@ fn shown(request: &Request, page: &Page, hit: Hit, loaded: Row) -> Row {
         let rest = (loaded.0.into_iter()).filter(|(name, _)| first.get(name).is_none());
         return Row([first.0.clone(), rest.collect()].concat());
     };
+    // `AS` can rename a value. Its name decides its place, and its source where it is found.
     let is_first = |name: &Bytes| request.columns.iter().any(|other| other.name == name);
     let (first, rest): (Vec<_>, _) = named.iter().partition(|column| is_first(&column.name));
     for column in first.into_iter().chain(rest) {
@@ -93,10 +105,12 @@ fn shown(request: &Request, page: &Page, hit: Hit, loaded: Row) -> Row {
             .iter()
             .find(|other| other.source == column.source);
         let value = match (&column.source, computed) {
+            // `RETURN` has named `__key`.
             (Source::Key, _) => Some(Value::Text(hit.key.clone())),
             (_, Some(computed)) => hit.row.get(&computed.name).cloned(),
             _ => loaded.get(&column.name).cloned(),
         };
+        // This skips a missing value, and a name that the row has already.
         row.add(&column.name, value);
     }
     row

@@ -1,7 +1,10 @@
-//! Checks of a write's size. Clients run them before sending, and servers check the same limits.
-//! Each error text names the limit. [`bounded`] protects servers while they decode a request.
+//! Checks of a write's size. The Rust client runs them before sending, and servers check the same
+//! limits. Each error text names the limit. [`bounded`] protects servers while they decode a
+//! request.
 //!
-//! A *batch* here is the list of operations of one atomic write.
+//! A *batch* here is the list of operations of one atomic write. A *large* write is one that does
+//! not fit into one log entry. It is never sent as a batch: its coordinator executes it, and sends
+//! the changes in slices.
 
 use crate::capacity::{Capacity, Size};
 use crate::op::{MAX_BATCH, MAX_STRING, Op, check_key, check_write};
@@ -11,7 +14,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::marker::PhantomData;
 
-/// The bytes of all keys and values in `ops`, including the expected values of comparisons.
+/// The bytes of all keys and values in `ops`, including the value that a compare-and-set expects.
 pub fn size(ops: &[Op]) -> usize {
     ops.iter().map(Op::bytes).sum()
 }
@@ -31,6 +34,9 @@ pub fn value_within(value: &[u8], limit: usize) -> Result<(), String> {
 
 /// Checks a write that may take many log entries against the `capacity` of its coordinator. A write
 /// that fits into one entry is checked with [`check_write`].
+///
+/// Two operations are allowed for each key, as a transaction of the Rust client has one that checks
+/// the key's version, and one that writes it.
 pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
     if Size::of(ops) < Size::Large {
         return check_write(ops);
@@ -41,7 +47,9 @@ pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
         ));
     }
     for op in ops {
-        // `check_write` is called only for its errors: these operations fit no large write.
+        // No write may read `Sizes` (`DBSIZE`), and a flush must be alone in its write. For both,
+        // `check_write` is called only for its error. That gives this reason, unless it first finds
+        // too many operations, or an earlier key or value too long.
         match op {
             Op::Redis(kv_redis::Op::Read(kv_redis::Read::Sizes)) => check_write(ops)?,
             Op::Put {
@@ -60,8 +68,9 @@ pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
     capacity.check_bytes(size(ops))
 }
 
-/// Returns the lowest shard among the keys of `ops`, and whether all keys are in that shard. Fails
-/// if there is no key, or if the cluster has no shards.
+/// Returns the lowest shard among the keys of `ops`, and whether all keys are in that shard.
+/// Callers choose the write's route by that. Fails if there is no key, or if the cluster has no
+/// shards.
 pub fn lowest_shard(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> {
     if shards == 0 {
         return Err("the cluster has no shards".into());
@@ -76,9 +85,10 @@ pub fn lowest_shard(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> 
     }))
 }
 
-/// Decodes a batch, and fails far above [`MAX_BATCH`]. Otherwise a frame full of tiny operations
-/// would take fifty times its size in memory before its length is checked. A batch slightly over
-/// the limit is decoded, so that the server can answer which limit it exceeds.
+/// Decodes a batch or another list, and fails above four times [`MAX_BATCH`]. Otherwise a frame
+/// full of tiny operations would take fifty times its size in memory before its length is checked.
+/// A batch between the two limits is decoded, so that the server can answer that it exceeds
+/// [`MAX_BATCH`].
 pub fn bounded<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {

@@ -1,6 +1,8 @@
-//! Follows a topic in several shards. Each has a [feed](kv_wire::feed) for it: a queue of entries
-//! that are numbered by *ordinals*, and are not Raft's. Watches of the Rust client, Pub/Sub and
-//! client-side caching all receive their events through a [`Reader`].
+//! Follows a *topic* in several shards: the changes of a key or a prefix, the pub/sub messages for
+//! one server, or the names of all changed keys. Each shard has a [feed](kv_wire::feed) for it: a
+//! queue of *entries*, which are numbered by *ordinals*, and are not entries of the Raft log.
+//! Watches of the Rust client, Pub/Sub and client-side caching all receive their events through a
+//! [`Reader`].
 //!
 //! Each shard first *joins*: its group confirms or renews the subscription. The shard then takes
 //! part in the *pull* at that group, which is one long poll for all the group's shards.
@@ -27,23 +29,28 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Instant, now};
 use world::codec::decode;
 
-/// A *mark* is a server's token for the positions of all shards of a pull. If an answer has more
-/// entries than this, its mark is discarded, because it would be too old by the time it is used.
+/// A *mark* stands for the positions of all shards of a pull. It is a place in the server's list of
+/// the topic's latest entries, which may hold as few as 16. A mark that has fallen off that list
+/// gets an empty answer, and costs a further pull with all positions. So a mark is discarded if its
+/// answer has more entries than this, which shows that the topic is busy.
 const MAX_ENTRIES_FOR_MARK: usize = 8;
 
-/// An entry of a topic, as (its shard, the ordinal after the entry, the entry).
+/// An entry of a topic, as (its shard, the ordinal from which to resume after it, the entry).
 pub type PulledEntry = (ShardId, u64, Entry);
 
 /// Reads each entry of a topic once, in the order of its shard. It sends new pulls only while it is
 /// polled, which gives backpressure.
 pub struct Reader {
     topic: Topic,
-    /// How far each shard is read. `None` until the shard has confirmed a new subscription.
+    /// For each shard, which subscription is read, and its next ordinal. `None` until the shard has
+    /// confirmed a new subscription.
     positions: PerShard<Option<Position>>,
     /// The shards that have yet to confirm or renew their subscriptions.
     joining: BTreeSet<ShardId>,
+    /// The joins under way. A fanout makes one attempt at each group that a request concerns.
     joins: Fanout,
     groups: BTreeMap<GroupId, Pull>,
+    /// The pulls under way, including replaced ones whose answers will be ignored.
     pulls: Fanout,
     /// Since when some shard has failed to join, and the latest reason.
     trouble: Option<(Instant, String)>,
@@ -55,7 +62,8 @@ pub struct Reader {
 struct Pull {
     route: Destination,
     shards: BTreeSet<ShardId>,
-    /// When the first of these shards joined. After the topic's renewal time, all join again.
+    /// When the first of these shards joined. A subscription lapses unless it is renewed, so after
+    /// the topic's renewal time all join again.
     renewed: Instant,
     /// The server's token for the positions of all these shards, which keeps the next request
     /// short.
@@ -89,7 +97,8 @@ impl Reader {
         self.join(new.into_keys().collect(), 0);
     }
 
-    /// Keeps a permit until the reader is dropped and its last pull has ended.
+    /// Keeps a permit until the reader is dropped and its last pull has ended. The Rust client
+    /// limits the number of its watches in this way.
     pub fn hold(&mut self, permit: OwnedSemaphorePermit) {
         self.pulls.permit = Some(permit.into());
     }
@@ -117,7 +126,9 @@ impl Reader {
     /// Waits for one answer, and returns its entries, which may be none. Cancellation-safe.
     ///
     /// # Errors
-    /// After any error but [`Failure::Unavailable`], the reader must not be used again.
+    /// [`Failure::Compacted`] means that entries are lost: a shard has trimmed them, or the
+    /// subscription has lapsed. After any error but [`Failure::Unavailable`], the reader must not
+    /// be used again.
     pub async fn step(&mut self) -> Result<Vec<PulledEntry>, Failure> {
         for (group, mut pull) in std::mem::take(&mut self.groups) {
             if pull.attempt.is_none() && pull.renewed.elapsed() >= self.topic.renewal() {
@@ -126,10 +137,12 @@ impl Reader {
             }
             if pull.attempt.is_none() {
                 let request = self.next_pull(&pull);
+                // `Ok`: the route is known from the join. 0: no attempt has failed yet.
                 pull.attempt = Some(self.pulls.send_to(Ok(pull.route.clone()), request, 0));
             }
             self.groups.insert(group, pull);
         }
+        // A fanout with no attempt under way waits for ever, so the other one decides.
         let ended = match select(pin!(self.joins.next()), pin!(self.pulls.next())).await {
             Either::Left((join, _)) => Either::Left(join),
             Either::Right((pull, _)) => Either::Right(pull),
@@ -146,7 +159,8 @@ impl Reader {
         FeedRequest { call, shards }
     }
 
-    /// Builds a group's next pull. With a mark, it is enough to name one of the shards.
+    /// Builds a group's next pull. `Follow` is like `Pull`, but may also return a mark, which a
+    /// single shard does not need. With a mark, it is enough to name one of the shards.
     fn next_pull(&self, pull: &Pull) -> FeedRequest {
         let (topic, shards) = (self.topic.clone(), pull.shards.iter());
         match pull.mark {
@@ -156,8 +170,8 @@ impl Reader {
         }
     }
 
-    /// Asks these shards to confirm their subscriptions. `failures` counts the failed tries in a
-    /// row.
+    /// Asks these shards, if there are any, to confirm their subscriptions. `failures` counts the
+    /// failed tries in a row, for the backoff.
     fn join(&mut self, shards: BTreeSet<ShardId>, failures: u32) {
         let request = self.request(Call::Join(self.topic.clone()), shards.iter());
         self.joins.send(request, failures);
@@ -166,6 +180,7 @@ impl Reader {
 
     /// Handles the end of a join: confirmed shards enter their group's pull, and the rest retry.
     fn joined(&mut self, attempt: Attempt) -> Result<(), Failure> {
+        // A final failure lies in the request itself, so a retry would fail too.
         if let Some(failure) = attempt.error.clone().filter(Failure::is_final) {
             return Err(failure);
         }
@@ -237,6 +252,7 @@ impl Reader {
                 return Err(Failure::Compacted);
             };
             for (entry, ordinal) in entries {
+                // An entry that cannot be decoded was written by a newer release of Holdfast.
                 let newer = || Failure::Invalid("an event of a newer version".into());
                 pulled_entries.push((shard, ordinal, decode(&entry).ok_or_else(newer)?));
                 at.ordinal = ordinal;

@@ -3,8 +3,9 @@
 //!
 //! A request has a sequence number in a session that has no other request in flight. It is retried
 //! under that number until its *receipt* comes: the reply that is committed together with the jobs'
-//! changes. That has a *report*, with the outcome of each job. Only then may a job that was not
-//! executed get another number, so no job takes effect twice.
+//! changes. The receipt has a *report*, with the outcome of each job. A batch may leave a job out,
+//! for example if it is full, or its leader lacks the job's script. Such a job gets another number
+//! only after the report, so no job takes effect twice.
 
 use super::plan::{BatchLoad, Plan};
 use crate::batcher::{BatchSender, Batcher};
@@ -29,12 +30,16 @@ const SESSIONS: u8 = 32;
 
 /// Consecutive jobs of one connection that wait for a request.
 struct Item {
+    /// The jobs, each with the keys that it is expected to need.
     plans: Vec<Arc<Plan>>,
+    /// When the jobs' command began. Older commands go first in the lock queues.
     priority: Priority,
-    /// The first job is sent with the source of its script.
+    /// The first job is sent with the source of its script, and not only its digest. This is set
+    /// once the leader has reported that it lacks that script.
     with_source: bool,
     deadline: Instant,
-    /// The caller waits for the jobs as long as this token lives.
+    /// The caller waits for the jobs as long as this token lives. After that, further attempts of
+    /// the request leave them out.
     wanted: Weak<()>,
     done: oneshot::Sender<Result<JobsReport, Failure>>,
 }
@@ -64,13 +69,15 @@ impl Drop for Session {
 /// What the jobs of one request have in common.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Destination {
+    /// The shard to whose leader the jobs go, and whether they join a batch that takes locks.
     batch_leader: BatchLeader,
+    /// Keeps jobs with long deadlines apart, since a request has the earliest one of its jobs.
     time: TimeClass,
 }
 
 struct Sender {
     cluster: Cluster,
-    /// The pools of sessions, by the shard of their batch leader.
+    /// The pools of sessions, by the shard that addresses their batch leader and stores them.
     sessions: Mutex<BTreeMap<ShardId, Arc<Sessions>>>,
 }
 
@@ -154,7 +161,8 @@ impl Sender {
         .await;
         let mut session = session.ok().flatten().ok_or_else(late)?;
         let session_key = SessionKey::Jobs(leader_shard, session.number);
-        // A request after one whose outcome is unknown would make the leader's whole batch fail, so
+        // A batch commits only if each of its requests has the next number of its session. A
+        // request after one whose outcome is unknown could so make the whole batch fail, and
         // `settle` first waits for that outcome. The flag is set first, so that it stays set if
         // this future is dropped.
         if std::mem::replace(&mut session.is_in_doubt, true) {
@@ -193,9 +201,13 @@ impl BatchSender for Sender {
         };
         let (mut encoded, mut ages) = (Vec::new(), Vec::new());
         for item in &items {
+            // Servers share no clock, so a priority is sent as an age. Each attempt adds the time
+            // since this moment.
             let age = (now(), self.cluster.age_of(item.priority));
             ages.extend(item.plans.iter().map(|_| age));
             encoded.extend(item.plans.iter().enumerate().map(|(position, plan)| {
+                // A job that `follows` is executed only if the one before it is, which keeps a
+                // pipeline in order.
                 let (program, follows) = (
                     plan.job.encode(item.with_source && position == 0),
                     position > 0,
@@ -203,9 +215,11 @@ impl BatchSender for Sender {
                 (EncodedJob { program, follows }, item.wanted.clone())
             }));
         }
+        // In this marker, "home" means the batch leader.
         world::mark!("jobs: they are sent to their home");
         let plans = items.iter().flat_map(|item| &item.plans);
         let payload = JobsPayload {
+            // The report tells each pop what it took, which goes back if its reply is never sent.
             pops: plans.map(|plan| plan.job.pop().cloned()).collect(),
             jobs: encoded,
             ages,
@@ -214,7 +228,8 @@ impl BatchSender for Sender {
         };
         let answer = tokio::select! {
             biased;
-            // All callers are gone. An empty request will use up the sequence number.
+            // All callers are gone. If the request has a number already, the session uses that up
+            // with an empty request.
             _ = join_all(items.iter_mut().map(|item| item.done.closed())) => return,
             answer = self.request(batch_leader.shard, payload, deadline) => answer,
         };
@@ -222,8 +237,9 @@ impl BatchSender for Sender {
             Ok(report) => (report, None),
             Err(failure) => (JobsReport::default(), Some(failure)),
         };
-        // The report is cut into one for each item. The hot keys go to the first, since all items
-        // update the same hints.
+        // The report is cut into one for each item. Its *leader hints* say where to send further
+        // jobs: `leader_hints` for the keys of each job, and `hot_key_hashes` for other keys of the
+        // batch too. All items update one table of hints, so only the first gets the hashes.
         let (mut outcomes, mut leaders) =
             (report.outcomes.into_iter(), report.leader_hints.into_iter());
         for Item {
@@ -234,7 +250,8 @@ impl BatchSender for Sender {
         } in items
         {
             let _ = done.send(match &failure {
-                // The request had the earliest deadline, so an item with more time tries again.
+                // The request had no effect, and had the earliest deadline. So an item that still
+                // has enough time for another request tries again.
                 Some(Failure::Unavailable(_)) if deadline > now() + LEAST_TIME => {
                     Ok(JobsReport::default())
                 }
@@ -242,6 +259,8 @@ impl BatchSender for Sender {
                 None => Ok(JobsReport {
                     outcomes: outcomes.by_ref().take(plans.len()).collect(),
                     leader_hints: leaders.by_ref().take(plans.len()).collect(),
+                    // The pub/sub channels whose messages each caller waits for, so that its next
+                    // command does not overtake them.
                     channels: report.channels.clone(),
                     hot_key_hashes: std::mem::take(&mut report.hot_key_hashes),
                 }),

@@ -1,6 +1,9 @@
 //! The part of the query parser that reads conditions on tag, numeric and vector fields:
 //! `@f:{a | b}`, `@f:[1 5]`, `@f > 1`, `ismissing(@f)`, `VECTOR_RANGE` and `KNN`. The rest is in
 //! `parser.rs`.
+//!
+//! The *dialect* is the version of the query syntax, which the option `DIALECT` selects. It is 1 by
+//! default. A [`Token::Mark`] is a punctuation character.
 
 use super::lexer::{Token, find, unescaped};
 use super::parser::Parser;
@@ -49,7 +52,9 @@ impl Bound {
     }
 }
 
-/// The numbers from `low` to `high`, as a range of [`ordered`] numbers.
+/// The numbers from `low` to `high`, as a range of the integers to which [`ordered`] maps them in
+/// the same order. Adding or subtracting 1 gives the adjacent number. That cannot overflow, because
+/// even the infinities are not at the ends, and NaN is not parsed.
 fn between(low: Bound, high: Bound) -> RangeInclusive<u64> {
     let first = ordered(low.number) + u64::from(low.is_excluded);
     let last = ordered(high.number) - u64::from(high.is_excluded);
@@ -96,13 +101,17 @@ impl Parser<'_> {
         let field = number.map(|number| &self.options.definition.fields[number]);
         let (mut exact, mut affixes) = (Vec::new(), Vec::new());
         loop {
+            // Fails if the query has too many terms.
             self.count_term()?;
+            // `open` says whether the tag has a wildcard star before it, and one after it.
             let (text, open) = self.tag()?;
+            // Folds the case, unless the field is `CASESENSITIVE`. Nothing is trimmed.
             let text = field.map_or(Vec::new(), |field| field.tag(&text));
             if text.is_empty() && field.is_some_and(|field| !field.has(Flag::IndexEmpty)) {
                 return fail("Use `INDEXEMPTY` in field creation to query for empty strings");
             }
-            // A tag without a star on either side is matched exactly.
+            // A tag without a star is matched exactly. So is an empty one, as an affix (a prefix,
+            // suffix or infix) needs some text.
             match open == [false; 2] || text.is_empty() {
                 true => exact.push(text),
                 false => affixes.push(Affix { text, open }),
@@ -124,6 +133,8 @@ impl Parser<'_> {
         let rest = self.lexer.rest();
         match rest.strip_prefix(b"*").unwrap_or(rest) {
             [b'w', b'\'', ..] => return unsupported("a wildcard pattern (w'…')"),
+            // Quoted text, a parameter, or `''`, which is the empty tag. Any other apostrophe is
+            // part of a word. `text_of` unescapes the text, or looks up the parameter.
             [b'"' | b'$', ..] | [b'\'', b'\'', ..] => {
                 return match self.lexer.next() {
                     Token::Starred(token, open) => Ok((self.text_of(&token)?, open)),
@@ -133,6 +144,7 @@ impl Parser<'_> {
             _ => {}
         }
         let (before, mut words) = (self.lexer.takes_text(b"*"), Vec::new());
+        // Each word ends at the first of these bytes that has no backslash before it.
         while let Some(len @ 1..) = find(self.lexer.rest(), b"|}* \t\r\n") {
             words.push(unescaped(&self.lexer.rest()[..len]));
             self.lexer.at += len;
@@ -184,6 +196,7 @@ impl Parser<'_> {
             };
         }
         let (field, low) = (self.field(name, "NUMERIC")?, self.bound()?);
+        // From dialect 2 on, `[5]` means `[5 5]`.
         let is_alone =
             self.lexer.peek() == Token::Mark(b']') && !low.is_excluded && self.options.dialect > 1;
         let high = if is_alone { low } else { self.bound()? };
@@ -236,6 +249,8 @@ impl Parser<'_> {
         if self.probes.len() == MAX_PROBES {
             return fail(format_args!("a query has at most {MAX_PROBES} vectors"));
         }
+        // `prepare` checks the vector's size, and scales it to length 1 for the cosine. The new
+        // `name` is that of the distance in the reply, which only `KNN` sets.
         let (vector, name) = (space.prepare(vector).or_else(fail)?, None);
         self.probes.push(Probe {
             field,
@@ -245,7 +260,8 @@ impl Parser<'_> {
         Ok(self.probes.len() - 1)
     }
 
-    /// Parses the `KNN` clause after the last `=>`, and returns how many neighbours it asks for.
+    /// Parses the `[KNN …]` that follows a query's filter and its `=>`, and returns how many
+    /// neighbours it asks for.
     pub(super) fn nearest(&mut self) -> CommandResult<usize> {
         if !self.lexer.takes(&Token::Mark(b'[')) || !self.takes_word("KNN") {
             return self.syntax_error();
@@ -262,6 +278,7 @@ impl Parser<'_> {
         }
         self.expect(&Token::Mark(b']'))?;
         let mut name = [b"__", &unescaped(field)[..], b"_score"].concat();
+        // Options may also follow the clause, as in `=>{$yield_distance_as: d}`.
         for (option, value) in options.into_iter().chain(self.attributes()?) {
             match &option[..] {
                 "as" | "yield_distance_as" => name = value,

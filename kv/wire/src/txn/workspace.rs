@@ -9,6 +9,13 @@
 //! executes again. For optimistic execution on a group's leader, the workspace has a [`Source`]
 //! instead, from which it loads keys and pages on demand.
 //!
+//! A command's change of a key stays *pending* in the key's state. At the end, `into_parts` makes
+//! one change of the write set from each such key. Where watchers must see each of several writes,
+//! [`Workspace::end_write`] does so earlier. A write *fails* if it exceeds a limit, misses a page
+//! or a value, or has a comparison that is false. It then changes nothing: a single write is
+//! discarded, and one of a transaction batch is rolled back by the undo log. An error reply, such
+//! as `WRONGTYPE`, is no failure.
+//!
 //! A collection's *head* is the value of its key, with the root of its B+ tree, and *pages* are the
 //! other nodes. A long string is held in *blocks* of a fixed size. *Work* is a budget for
 //! computation, in units of about one copied byte. An execution that exceeds the light budget of
@@ -49,7 +56,8 @@ use undo::Undo;
 pub const TOO_MUCH: &str = "the command needs more elements at once than the limit of some millions, \
                             or more memory: use smaller ranges, or HSCAN, SSCAN or ZSCAN";
 
-/// Most bytes of pages that one log entry replaces or deletes, because every member reads them.
+/// Most bytes of pages that one log entry replaces or deletes. Every member reads them, to keep its
+/// count of stored bytes.
 const MAX_REPLACED: usize = 16 << 20;
 /// The extra work budget that a heavy write gets for each of its arguments.
 const WORK_PER_ARGUMENT: u64 = 32 << 10;
@@ -62,17 +70,20 @@ const ELEMENT_BYTES: u64 = 128;
 #[derive(Clone, Default)]
 struct Key {
     shard: ShardId,
-    /// The version that the key gets if it changes.
+    /// The version that the key gets if it changes. Under locks, the shard has named one for all
+    /// its keys. With a [`Source`] it is a placeholder, and the commit assigns the real one.
     next_version: u64,
     /// The current state, including the changes made in the workspace.
     state: KeyState,
-    /// The version that the key had when it was read.
+    /// The version that the key had when it was read. Its top bit, [`ABSENT`], marks an absent key.
     read_version: u64,
-    /// The length that the value had when it was read.
+    /// The length that the value had when it was read. It tells which blocks can be fetched, and
+    /// what replacing the value costs a member.
     stored_len: u32,
     /// The TTL that the key had when it was read. It becomes `None` when a command sets a new one.
+    /// At the commit, only a new TTL gets the age of the lock added.
     kept_ttl: Option<RemainingTtl>,
-    /// The key has a change that is not in the write set yet.
+    /// The key has a pending change.
     changed: bool,
     /// The key was absent when it was read, and no change in the write set creates it yet.
     is_new: bool,
@@ -80,8 +91,9 @@ struct Key {
     is_used: bool,
     /// The key may have *pop returns*: elements go back to it if a pop's reply is never sent.
     is_popped: bool,
-    /// How many removals of elements, as by `SREM`, were noted so that those are not returned.
-    /// After 255, further ones are not noted, so they cancel no return.
+    /// How many commands such as `SREM` have put a note into the write set, which cancels the
+    /// return of the elements that they remove. After 255, further ones add no note, and cancel no
+    /// return.
     removals: u8,
     /// The keyspace notifications that are enabled in the key's shard.
     classes: Classes,
@@ -123,6 +135,7 @@ impl Key {
             read_version: key_state.version,
             kept_ttl: key_state.expires,
             is_new: !key_state.exists(),
+            // The *audience* of a key is its watchers, its subscribers and its pop returns.
             is_popped: key_state.audience.has_pops(),
             removals: 0,
             state: key_state,
@@ -139,13 +152,14 @@ impl Key {
         } = &self.state;
         let head = value.as_ref().filter(|_| *kind != Kind::String);
         let (paged, elements) = head.map_or((0, 0), |head| {
+            // The head has the bytes of all pages, and the number of elements.
             (collection::paged(head), collection::len(head))
         });
         (len + paged + ELEMENT_BYTES * (elements + u64::from(self.state.exists()))) as i64
     }
 
     /// The bytes of the stored pages that `next` changes, and that the pending patch has not
-    /// changed already.
+    /// changed already. A *fresh* patch begins a new collection, and so changes no stored page.
     fn replaced_by(&self, next: &Patch) -> usize {
         let is_stored = |number: &&u64| {
             !next.fresh
@@ -174,7 +188,7 @@ pub struct Workspace<'a> {
     pub work: u64,
     /// Whether heavy work is allowed. Writes then get extra budget for their arguments.
     pub is_heavy: bool,
-    /// Whether the transaction is large, so that an execution may take long.
+    /// Whether the transaction is large. An execution of its jobs then gets a longer time limit.
     pub is_long: bool,
     pub capacity: Capacity,
     /// Whether the changes must suit groups of feature level 3: strings are read and written whole,
@@ -186,34 +200,37 @@ pub struct Workspace<'a> {
     /// The largest allocation that was refused for exceeding `heap`. Unless this is 0, the
     /// execution must be discarded, and repeated with more memory.
     pub missing_heap: usize,
-    /// Once a long string is missed whole, similar ones are fetched too. This happens only once.
+    /// The first time that a long string is missed whole, the other unfetched strings here count as
+    /// missing too, unless they are much longer. This says that it has happened.
     has_read_strings_ahead: bool,
-    /// A command has used a key whose popped elements may still be returned.
+    /// A command has used a key whose popped elements may still be returned. From then on, each
+    /// write checks whether it cancels a return.
     has_popped_keys: bool,
     /// The first key that a command has used and the workspace did not have.
     pub first_missing_key: Option<Bytes>,
     missing_keys: BTreeSet<Bytes>,
     /// For each key, the numbers of the pages or blocks that were needed and not fetched.
     missing_pages: BTreeMap<Bytes, BTreeSet<u64>>,
-    /// The key states from which missing keys are guessed. See [`Workspace::guess_keys`].
+    /// The states of the known keys. A missing key is *guessed* to be like the one with the most
+    /// similar name, so that a script goes on and reveals further keys in the same execution.
     models: Option<Arc<BTreeMap<Bytes, KeyState>>>,
     keys: IndexMap<Bytes, Key>,
-    /// The write set so far, by shard. Pending changes in `keys` are added to it later.
+    /// The write set so far, by shard, without the pending changes in `keys`.
     parts: Parts,
     now: Now,
     /// The feature level, which decides how commands behave.
     level: u32,
-    /// The bytes of values that were read or built, which [`Capacity::read`] limits.
+    /// The bytes (not the work) of values that were read or built, which [`Capacity::read`] limits.
     pub spent: usize,
     /// The bytes of the replies that an execution has made, for the coordinator's memory
     /// accounting.
     pub replies: usize,
     /// See [`Workspace::growth`].
     grown: i64,
-    /// An operation that [adds](Op::adds) data was executed.
+    /// An operation that [adds](Op::adds) data was executed, so the disk quota applies in full.
     pub adds: bool,
-    /// A script has read the workspace's wall-clock time, so no later script may see an earlier
-    /// one.
+    /// A script has read the workspace's wall-clock time. No later script may see an earlier one,
+    /// so the coordinator commits only when the clocks of its groups are past it.
     pub shows_time: bool,
     /// For a transaction batch: the replies to forwarded requests, which its commit stores.
     pub receipts: Vec<Receipt>,
@@ -265,12 +282,14 @@ impl Workspace<'_> {
             );
             (name.clone(), key)
         };
+        // Even a shard without changes gets a part, since finishing that unlocks it.
         self.parts.insert(shard, Part::none());
         self.keys
             .extend(claim.keys.iter().zip(shard_read.key_states).map(key));
     }
 
-    /// Adds the keys of another workspace. Neither may have changes.
+    /// Adds the keys of another workspace. Neither may have changes. The result only serves to find
+    /// out which keys a job needs, so it does not get the other's parts.
     pub fn extend(&mut self, other: Self) {
         self.now.unix_ms = self.now.unix_ms.max(other.now.unix_ms);
         self.keys.extend(other.keys);
@@ -281,7 +300,8 @@ impl Workspace<'_> {
         self.keys.iter().map(|(name, key)| (name, &key.state))
     }
 
-    /// All keys with the versions at which they were read.
+    /// All keys with the versions at which they were read, for the checkers of the simulation. What
+    /// a commit validates comes from [`Workspace::into_effects`].
     pub fn read_versions(&self) -> Vec<ReadVersion> {
         let version = |key: &Key| (key.read_version < ABSENT).then_some(key.read_version);
         Vec::from_iter(
@@ -314,7 +334,8 @@ impl Workspace<'_> {
         in_database.map(|(_, key)| added(key)).sum()
     }
 
-    /// Estimates the memory that a script needs for all keys and for what was fetched of them.
+    /// Estimates the memory that a script needs for all keys and for what was fetched of them: 512
+    /// bytes for each key, eight times the bytes of its pages, and four times those of its blocks.
     pub fn input_bytes(&self) -> usize {
         let fetched = |key: &Key| match key.fetched.as_deref() {
             Some(held) if held.is_string => held.pages.len() * Threshold::StringBlock.get() / 2,
@@ -324,7 +345,7 @@ impl Workspace<'_> {
     }
 
     /// Estimates the bytes by which the values have grown, with an overhead for each key and
-    /// element. It stays 0 for a script that loops for ever but builds nothing.
+    /// element. A script gets more time as this grows, so one that only loops gets none.
     pub fn growth(&self) -> usize {
         self.grown.max(0) as usize
     }
@@ -340,7 +361,7 @@ impl Workspace<'_> {
     }
 
     /// If heavy work is allowed and `op` is a write, raises the work budget in proportion to its
-    /// arguments.
+    /// arguments. A budget of 0 stays, because it shows that the execution ran out of work.
     pub fn allow_for(&mut self, op: &kv_redis::Op) {
         if self.is_heavy && self.work > 0 && matches!(op, kv_redis::Op::Write(_)) {
             let arguments = op.words().map_or(1, kv_redis::Words::arguments) as u64;
@@ -379,6 +400,7 @@ impl Workspace<'_> {
     /// Executes the only write of this workspace. If an operation fails, all changes are discarded.
     pub fn run(&mut self, ops: &[Op]) -> Vec<Outcome> {
         self.adds |= ops.iter().any(Op::adds);
+        // On a workspace, the error type of `execute::all` is `Infallible`.
         let Ok(outcomes) = execute::all(self, ops);
         if outcomes.iter().any(Outcome::fails) {
             self.find_missing_pages(ops);
@@ -387,7 +409,8 @@ impl Workspace<'_> {
         outcomes
     }
 
-    /// Executes one operation of a job. If it fails, the caller discards the changes.
+    /// Executes one operation of a job, between its scripts or other commands. The caller sets
+    /// `adds`, and discards the changes if the operation fails.
     // `run_one` and `run_read` are neither generic nor inlined, so that other crates do not compile
     // all commands again.
     #[inline(never)]
@@ -405,8 +428,9 @@ impl Workspace<'_> {
         read.execute(self)
     }
 
-    /// If an execution has missed a page, executes each operation alone to find the pages that the
-    /// others will miss. One round trip then fetches them all.
+    /// A write stops at its first missing page. So if one was missed, this executes all operations
+    /// again, going on after failures, to find the pages that the later ones will miss. One round
+    /// trip then fetches them all. The caller discards the changes.
     fn find_missing_pages<'a>(&mut self, ops: impl IntoIterator<Item = &'a Op>) {
         let ops = Vec::from_iter(ops);
         if self.has_missing_pages() && ops.len() > 1 {
@@ -416,8 +440,8 @@ impl Workspace<'_> {
         }
     }
 
-    /// Executes writes one after the other, and returns the outcomes of each. Returns `None` if one
-    /// has failed, in which case none has an effect.
+    /// Executes independent writes that share one transaction, and returns the outcomes of each.
+    /// Returns `None` if one has failed, in which case none has an effect.
     pub fn run_each(&mut self, writes: &[AtomicWrite]) -> Option<Vec<Vec<Outcome>>> {
         let run = |AtomicWrite(ops): &AtomicWrite| {
             self.adds |= ops.iter().any(Op::adds);
@@ -433,7 +457,8 @@ impl Workspace<'_> {
         all_outcomes
     }
 
-    /// Returns a key for a command to use. Adds it if it is unknown, and saves it in the undo log.
+    /// Returns a key for a command to use. Adds it if it is unknown, and saves it in the undo log
+    /// if there is one.
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
         let index = match self.keys.get_index_of(key) {
             Some(index) => index,
@@ -466,8 +491,9 @@ impl Workspace<'_> {
         Ok(index)
     }
 
-    /// The value of a key, which is empty for an absent key. If the value was not read, this
-    /// records the key as missing and fails.
+    /// The value of a key, which is empty for an absent key. A shard read lacks a value that was
+    /// not asked for, or had no room. This then records the key as missing and fails. The error is
+    /// discarded with the execution, if the caller can fetch the value.
     fn value(&mut self, key: &Bytes) -> Result<Bytes, String> {
         let key_state = &self.key(key)?.state;
         let value = key_state
@@ -513,8 +539,8 @@ impl Workspace<'_> {
     }
 }
 
-/// The error for a command whose values have `bytes` in all, more than [`MAX_FOUND_BYTES`]. The
-/// wording depends on the feature level.
+/// The error for a command whose values have `bytes` in all, more than [`MAX_FOUND_BYTES`]. It
+/// names `bytes` only from feature level 4 on, so that members of two releases reply alike.
 pub fn too_many_values(bytes: usize, level: u32) -> String {
     values_above(MAX_FOUND_BYTES, bytes, level)
 }

@@ -1,6 +1,10 @@
-//! Takes a request from its words to its handler. [`ClientState::begin`] calls this for each
-//! request outside a burst. It finds the command in the table of commands, checks the user's rights
-//! and the connection's mode, and returns the reply or the work that remains as a [`Dispatched`].
+//! Takes a request from its *words*, the command's name and arguments, to its handler.
+//! [`ClientState::begin`] calls this for each request outside a burst. It finds the command in the
+//! table of commands, checks the user's rights and the connection's mode, and returns the reply or
+//! the work that remains as a [`Dispatched`].
+//!
+//! The [`Phase`] of a command says which others of its connection may be under way with it. With
+//! `Alone`, none may. A *listing* is a reply that is collected piece by piece, as for `KEYS`.
 
 use super::transaction::Transaction;
 use super::{ClientState, Completion, Dispatched, Phase, PipelinedWrite};
@@ -21,8 +25,8 @@ use world::clock::{Instant, unix_ms};
 use world::random::random_u64;
 use world::sync::lock;
 
-/// What the operation that a request is parsed into depends on, besides the request and its
-/// connection. A burst looks it up once for all its requests.
+/// The inputs of parsing besides the request and its connection. A burst looks them up once for all
+/// its requests.
 #[derive(Clone, Copy)]
 pub(super) struct ParseContext {
     clock: Clock,
@@ -32,7 +36,8 @@ pub(super) struct ParseContext {
 
 impl ClientState {
     /// Checks a request, and then queues it in the open transaction or dispatches it. `named` is
-    /// the command that the request names, if that exists.
+    /// the command that the request names, if that exists. `at` is now, or when the request's burst
+    /// began if that has given it back.
     pub(super) fn check_and_dispatch(
         &mut self,
         named: Option<&'static Command>,
@@ -49,6 +54,7 @@ impl ClientState {
         // The second lookup is needed only for a wrong request, to find out its error.
         let fitting = named.filter(|command| command.takes(arguments.len()));
         let command = match fitting.map_or_else(|| table::resolve(arguments), Ok) {
+            // Only the Sentinel port, which answers as Redis Sentinel does, lacks commands.
             Ok(command) if !self.port.has(command) => {
                 let name = command.name.split('|').next().unwrap_or_default();
                 return self.refuse(Reply::error(format_args!(
@@ -63,21 +69,25 @@ impl ClientState {
             info.last_command = Some(command.name);
             info.active = Some(at);
         }
+        // Checks the login and the user's rights, or logs in. This is not admission control.
         if let Some(instead) = self.admit(command, arguments) {
             return instead;
         }
         if let Some(reply) = self.while_subscribed(command, arguments) {
             return self.now(reply);
         }
+        // `AtOnce` are the commands that `control` handles, such as `EXEC` and `DISCARD`.
         if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
             return Dispatched::Now(Completion::reply(self.enqueue(command, arguments)));
         }
-        // Asked before the dispatch, in which `EXEC` takes the transaction away.
+        // `Some` if the command might exceed its database's `maxmemory`, which is not the disk
+        // quota. Asked before the dispatch, in which `EXEC` takes the transaction away.
         let added_bytes = self.bytes_that_may_not_fit(command, arguments);
         let dispatched = self.dispatch(command, arguments);
         // A command that may publish must not overtake an earlier `SUBSCRIBE` at this server.
         let dispatched = self.after_subscription_changes(command, dispatched);
         match added_bytes {
+            // A dispatched write has not been executed yet, so it can still be refused.
             Some(bytes) => self.unless_full(command, bytes, dispatched),
             None => dispatched,
         }
@@ -95,6 +105,7 @@ impl ClientState {
     fn dispatch(&mut self, command: &'static Command, arguments: &[Bytes]) -> Dispatched {
         let reply = match command.action {
             Action::Parse(parser) => {
+                // `in_database` gives the keys the prefix of the selected database.
                 match self.parse(parser, &command.in_database(self.database, arguments)) {
                     Ok(op) => return self.dispatch_op(op),
                     Err(reply) => reply,
@@ -106,7 +117,10 @@ impl ClientState {
                     Err(reply) => reply,
                 }
             }
+            // The reply follows from the arguments alone.
             Action::Answer(answer) => answer(command.args(arguments)),
+            // The command is about this connection or server. `configure` takes those that still
+            // need other servers, such as `ACL SETUSER`.
             Action::Local(local) => match self.configure(local, command.args(arguments)) {
                 Some(dispatched) => return dispatched,
                 None => self.answer(local, command, arguments),
@@ -116,6 +130,7 @@ impl ClientState {
             }
             Action::Search(action) => {
                 let call = search::Call {
+                    // Unlike `context()`, this may reach any group even on the cluster port.
                     context: self.relay_context(),
                     command,
                     kind: action,
@@ -132,6 +147,7 @@ impl ClientState {
                 return Dispatched::Later(Phase::Alone, Box::pin(command));
             }
             Action::Control(control) => return self.control(control, command.args(arguments)),
+            // A command such as `CLIENT` has come without a subcommand.
             Action::Container => wrong_number(command.name),
         };
         self.now(reply)
@@ -161,8 +177,9 @@ impl ClientState {
         request: &[Bytes],
         context: ParseContext,
     ) -> Result<kv_redis::Op, Reply> {
-        // `corrected` selects the corrected results that the feature level allows. `for_client`
-        // adds the protocol, and a seed if the command draws random elements.
+        // Where a later feature level has fixed a command's result, `corrected` selects the fix if
+        // the cluster has that level. `for_client` adds the protocol, and a seed if the command
+        // draws random elements.
         let op = parser
             .parse(request, context.clock)?
             .corrected(context.level);
@@ -197,6 +214,7 @@ impl ClientState {
     fn dispatch_remote(&mut self, remote: Remote, args: Vec<Bytes>) -> Dispatched {
         let (port, context, database) = (self.port.clone(), self.context(), self.database);
         match remote {
+            // `SCRIPT`, `FUNCTION` and `SWAPDB` are each executed as a transaction of their own.
             Remote::Library(subcommand) => self.compute_one(Task::Library(subcommand, args)),
             Remote::AllKeys(AllKeys::Swap) => self.compute_one(Task::Keyless(KeylessCommand {
                 remote,
@@ -222,7 +240,8 @@ impl ClientState {
         Dispatched::Now(Completion::reply(reply))
     }
 
-    /// Answers a request with the output of a future, which the connection polls in this phase.
+    /// Answers a request with the output of a future, which the connection polls in this phase. Its
+    /// completion is *counted*: the statistics record the command when it ends.
     pub(super) fn later(
         &self,
         phase: Phase,
@@ -237,19 +256,23 @@ impl ClientState {
     /// Dispatches an operation on keys. Plain reads and writes are returned as data, so that the
     /// connection can execute consecutive ones together.
     fn dispatch_op(&mut self, mut op: kv_redis::Op) -> Dispatched {
+        // `admit` has checked the command. This checks the user's grants on its keys.
         if let Err(why) = access::check_redis(&self.rights, &op) {
             return self.now(self.deny(&Denial::Grant(why)));
         }
         if let Some(blocking) = Blocking::of(&op) {
             return self.block(blocking);
         } else if op.words().is_some_and(Words::roams) {
-            // The operation reads keys that it does not name, so it is executed like a script.
+            // The operation reads keys that it does not name, as `SORT … BY` does, so it is
+            // executed like a script.
             return self.compute_one(Task::Op(kv_wire::Op::Redis(op)));
         }
         // If this is a pop, its elements go back unless its reply is sent.
         let pop = self.port.follow_pop(&mut op);
         match op {
             kv_redis::Op::Read(read) => Dispatched::Read(read, self.prior_attempt),
+            // `GETSET`, `GETDEL` and `GETEX` may return a long string, and cannot be repeated like
+            // a read, so their route first secures memory for the reply. None of them is a pop.
             kv_redis::Op::Write(write) if write.returns_value() => {
                 let op = kv_wire::Op::Redis(kv_redis::Op::Write(write));
                 self.write_with_value(vec![op], only_reply)
@@ -264,6 +287,7 @@ impl ClientState {
             }
             op => Dispatched::Write(PipelinedWrite {
                 ops: vec![kv_wire::Op::Redis(op)],
+                // This write is no `MULTI`.
                 queued: None,
                 prior_attempt: self.prior_attempt,
                 pop,

@@ -2,6 +2,10 @@
 //! connection the messages to send. The server's [`Hub`] registers the subscriptions with the
 //! shards, and puts arriving messages into the connection's [`Mailbox`]. A *filter* is a channel or
 //! a pattern.
+//!
+//! The hub's *registry* has the filters of all connections. `Hub::change` changes it, and wakes the
+//! task that tells the shards. The *Sentinel port* is an optional port that answers as Redis
+//! Sentinel does. Its events, such as `+switch-master` ([`SWITCH`]), arise in the server itself.
 
 use super::change::Change;
 use super::{ClientState, Completion, Dispatched, Output, Phase};
@@ -21,7 +25,8 @@ use std::sync::Arc;
 use std::task::Context;
 use world::sync::lock;
 
-/// Longest pattern, bytes. Every member matches it against each message of its shards.
+/// Longest pattern, bytes. Every member matches it against each message of its shards, while it
+/// applies the log.
 const MAX_PATTERN: usize = 1 << 10;
 
 /// A connection's subscriptions. Dropping it removes them from the hub.
@@ -30,7 +35,7 @@ pub(super) struct Subscriber {
     mailbox: Arc<Mailbox>,
     /// The channels and patterns that the connection has subscribed to.
     filters: BTreeSet<Filter>,
-    /// The number of filters of each [`Kind`].
+    /// The number of filters of each [`Kind`], in its order: patterns, channels, sharded channels.
     counts: [usize; 3],
 }
 
@@ -65,11 +70,13 @@ fn confirmation(word: String, name: Option<Bytes>, count: usize) -> Vec<Reply> {
     vec![Reply::bulk(word), Reply::value(name), Reply::count(count)]
 }
 
-/// The completion of a command with this output, after which the connection drops these filters.
+/// The completion of a command with this output, after which [`ClientState::confirm`] drops these
+/// filters.
 fn subscription_completion(reply: Output, dropped: Vec<Filter>) -> Completion {
     Completion {
         reply,
         change: Some(Box::new(Change::Channels(dropped))),
+        // The command was not answered at once, so the statistics have yet to record its end.
         counted: true,
         ..Completion::reply(Reply::Null)
     }
@@ -106,14 +113,16 @@ impl ClientState {
     }
 
     /// Lets this server's [publishers](super::publisher) know of a request that subscribes, and
-    /// cannot begin yet. They hold back matching messages until the result is dropped, within
-    /// limits.
+    /// cannot begin yet. They hold back matching messages until the [`Announced`] is dropped, but
+    /// for at most two seconds while the request has not begun.
     pub(in crate::redis) fn announce(&self, request: &[Bytes]) -> Option<Announced> {
         let Pubsub::Subscribe(kind) = pubsub_action(request)? else {
             return None;
         };
         let names = request[1..].iter().cloned();
-        // At a server that does not know the users yet, the request waits for them.
+        // `self.rights` are those of the last dispatched request, so they are looked up anew. After
+        // its start, a server has `NotYet` got the users from the controllers. The request then
+        // waits for them, and may turn out to be allowed.
         let rights = self.present_rights();
         let allowed = names.filter(|name| match &rights {
             Ok(rights) => check_filter(&self.port, rights, kind, name).is_ok(),
@@ -167,12 +176,14 @@ impl ClientState {
         let (hub, mailbox) = (subscriber.hub.clone(), subscriber.mailbox.clone());
         // No message for a new filter may reach the client before the confirmation.
         mailbox.pause(new.iter().cloned());
+        // A request that has waited in the retry queue brings its announcement along.
         let announced =
             (self.announced.take()).unwrap_or_else(|| hub.announce(new.iter().cloned()));
         let command = async move {
-            // From now on, publishers wait for this command for as long as their time lasts.
+            // From now on, a matching `PUBLISH` waits for this command until its own timeout.
             announced.begin();
             let join = async {
+                // No shard hears of the subscribers of a Sentinel port, so any number will do.
                 let shards = if is_sentinel {
                     1
                 } else {
@@ -185,8 +196,9 @@ impl ClientState {
                 // Starts the checks for a new master, which `+switch-master` reports.
                 sentinel.inspect(|sentinel| sentinel.watch());
                 let (mut registered, mut later) = (registered.map_err(Reply::error)?, None);
-                // The timeout begins anew as long as the shards make progress with a long queue of
-                // changes. `backlog` is the number of the oldest change in such a queue.
+                // The timeout begins anew, in the context `later`, as long as the shards make
+                // progress with a long queue of changes. `backlog` is the sequence number of the
+                // oldest change in the queue, or `None` if the queue is short.
                 let outcome = loop {
                     let before = hub.registry().backlog();
                     match later
@@ -201,11 +213,12 @@ impl ClientState {
                         outcome => break outcome?,
                     }
                 };
+                // The hub may have dropped the change, or have failed to register it.
                 outcome.map_err(Reply::error)?.map_err(Reply::error)
             };
             match join.await {
                 Ok(()) => {
-                    // Earlier messages precede the confirmation.
+                    // Earlier messages precede the confirmation, up to the first paused one.
                     mailbox.drained().await;
                     subscription_completion(Output::Pushes(confirmations), Vec::new())
                 }
@@ -296,7 +309,8 @@ impl ClientState {
         self.subscriber.is_some()
     }
 
-    /// Whether the connection has lost no message. Also has the task woken by the next message.
+    /// Whether the connection has lost no message, as it does if its mailbox overflows or the hub
+    /// misses some. Also registers the task's waker for the next message.
     pub(in crate::redis) fn keeps_up(&self, cx: &Context<'_>) -> bool {
         self.subscriber
             .as_ref()
@@ -317,6 +331,8 @@ impl ClientState {
             let Some(rights) = self.present_rights().ok().filter(may_listen) else {
                 return Some(Err(()));
             };
+            // The *subject* is the key that a keyspace notification is about, or else the channel.
+            // A pattern may match subjects that the user may not read, and those are skipped.
             if (delivery.shared_message.subject.iter()).all(|subject| {
                 acl::may_hear(&rights, &delivery.shared_message.message.channel, subject)
             }) {

@@ -3,6 +3,8 @@
 //! [timers](super::timers) act on, and tells each pop when its reply has begun to leave. A [`Pop`]
 //! stands for the elements that a command such as `LPOP` has taken, which go back if the reply
 //! never leaves.
+//!
+//! This buffer is unrelated to the transactional outbox of pub/sub, which is a feed in a shard.
 
 use super::{IDLE_BYTES, IDLE_CAPACITY};
 use bytes::{Buf, BytesMut};
@@ -20,6 +22,7 @@ use world::net::Stream;
 use world::sync::aside;
 
 /// While replies wait for a client, this many bytes must pass for it to count as making progress.
+/// Bytes of requests can count too: see [`Outbox::moved`].
 const LEAST_MOVED: usize = 64 << 10;
 /// A reply with more elements takes milliseconds to encode and to free.
 const MANY: usize = 10_000;
@@ -32,6 +35,7 @@ const MOST_WITHHELD: u16 = 600;
 /// Encodes a reply of at most about `size` bytes. One that may have many elements is encoded on the
 /// blocking pool, so that other connections do not wait for it.
 pub(super) async fn encode(reply: Reply, size: usize, protocol: Protocol) -> BytesMut {
+    // `size` has a fixed part for each element, which is all that a null takes.
     let is_slow = !matches!(reply, Reply::Bulk(_)) && size > MANY * Reply::Null.size();
     let encode = move || {
         let mut encoded = BytesMut::with_capacity(reply.size());
@@ -63,15 +67,17 @@ pub(super) struct Outbox {
     held: usize,
     /// Since when the socket has taken nothing.
     blocked_since: Option<Instant>,
-    /// Since when replies wait for the client, and the bytes that have passed since.
+    /// The *progress timer*: since when replies wait for the client, and the bytes that have passed
+    /// since. It restarts at [`LEAST_MOVED`] bytes, so it catches a client that only trickles.
     unsent: Option<(Instant, usize)>,
     /// The replies that follow `out`, and are held back.
     withheld: Option<WithheldReplies>,
     /// The pops whose replies have not begun to leave, each with the offset of its reply in `out`.
     /// Dropping a pop puts its elements back.
     pops: VecDeque<(usize, Pop)>,
-    /// The [permit](world::account::Charge::into_turn) of a listing in `out`, such as the reply to
-    /// `KEYS`. The next listing waits for it.
+    /// The [permit](world::account::Charge::into_turn) of a *listing* in `out`, which is a reply
+    /// that was collected piece by piece, as for `KEYS`. While unread replies fill most of the
+    /// server's memory, the large listings of all its connections take turns with this one permit.
     listing_turn: Option<OwnedSemaphorePermit>,
 }
 
@@ -95,7 +101,7 @@ impl Outbox {
         self.blocked_since
     }
 
-    /// Since when replies have been waiting while fewer than [`LEAST_MOVED`] bytes have passed.
+    /// When the progress timer started. `None` if no replies are waiting for the client.
     pub(super) fn unmoved_since(&self) -> Option<Instant> {
         self.unsent.map(|(since, _)| since)
     }
@@ -141,12 +147,14 @@ impl Outbox {
         });
     }
 
-    /// Records the pop, if any, whose reply is added next.
+    /// Records the pop, if any, whose reply is added next. No withheld reply comes in between:
+    /// those precede only replies to a transaction, which have no [`Pop`].
     pub(super) fn attach_pop(&mut self, pop: Option<Pop>) {
         self.pops.extend(pop.map(|pop| (self.out.len(), pop)));
     }
 
     /// Keeps the next reply's permit for listings, if it has one, until the outbox is empty again.
+    /// It is called only while the outbox is empty, so it replaces no earlier permit.
     pub(super) fn keep_until_sent(&mut self, turn: Option<OwnedSemaphorePermit>) {
         self.listing_turn = turn;
     }
@@ -205,6 +213,10 @@ impl Outbox {
 
     /// Writes all but the last `keep` bytes, as far as the socket takes them. Returns how many it
     /// took.
+    ///
+    /// `keep` is 0 unless the server is about to close the connection. The last replies are then
+    /// [held back](super::timers) until the client is silent. A client that waits for them sends no
+    /// further pipeline, which the close could cut in two.
     pub(super) fn write(
         &mut self,
         socket: &mut Stream,
@@ -226,7 +238,8 @@ impl Outbox {
         }
         let written = before - self.out.len();
         if written > 0 {
-            // A pending flush is not waited for: a plain socket has no buffer of its own.
+            // A pending flush is not waited for: a plain socket has no buffer of its own, and a TLS
+            // stream reports bytes as written only after it has flushed them.
             let _ = Pin::new(socket).poll_flush(cx)?;
         }
         if self.out.is_empty() {
@@ -234,11 +247,12 @@ impl Outbox {
             let spent = std::mem::take(self);
             (self.withheld, self.pops) = (spent.withheld, spent.pops);
             self.pops.shrink_to(IDLE_CAPACITY);
+            // A small buffer is kept for the next reply, and is not charged to the memory account.
             if spent.held <= IDLE_BYTES {
                 self.out = spent.out;
             }
         } else if self.out.len() <= keep {
-            // The server holds the rest back, so the client is not to blame.
+            // Only the `keep` bytes are left, so the client is not to blame.
             (self.blocked_since, self.unsent) = (None, None);
         } else {
             self.blocked_since.get_or_insert_with(now);

@@ -1,6 +1,6 @@
-//! Requests that are parsed but cannot begin yet: those that a burst has given back for a retry,
-//! and those that wait for earlier commands to end. [`begin`](super::begin) empties this queue
-//! before it parses further requests.
+//! Requests that are parsed but cannot begin yet: those that a burst has given back, for example at
+//! a locked key or a moved shard, and those that wait for earlier commands to end.
+//! [`begin`](super::begin) empties this queue before it parses further requests.
 //!
 //! A subscriber's requests are also parsed ahead into the queue. Clients such as redis-py send one
 //! `SUBSCRIBE` after the other, and publish without awaiting a confirmation. So publishers must
@@ -19,13 +19,16 @@ use std::collections::VecDeque;
 pub(super) struct Request {
     /// The command's name and arguments, or the error reply if the request could not be read.
     pub(super) words: Result<Vec<Bytes>, Reply>,
-    /// The error in `words` is about size or memory only, so further requests can follow.
+    /// The error in `words` is about size or memory only, so further requests can follow. Any other
+    /// error is one of the protocol, and ends the connection.
     pub(super) is_too_large: bool,
     /// For a `SUBSCRIBE` that waits: the announcement by which publishers know of it.
     pub(super) announced: Option<Announced>,
-    /// Set if a burst has given the request back. It then joins no other burst.
+    /// When the request's burst began, and why it must be retried. A request that has this joins no
+    /// other burst. Some come back without it and may, such as the start of a `MULTI` whose `EXEC`
+    /// had not arrived when the burst was sent.
     pub(super) prior_attempt: Option<PriorAttempt>,
-    /// The bytes that are counted for the request, if it subscribes or unsubscribes.
+    /// `Some` marks a request that subscribes or unsubscribes, and has the bytes counted for it.
     subscription: Option<usize>,
 }
 
@@ -40,7 +43,7 @@ impl Request {
         }
     }
 
-    /// Stands in for a request that was skipped, and is to get this error.
+    /// Stands in for a request whose bytes are discarded, and which is to get this error.
     pub(super) fn too_large(error: Reply) -> Request {
         Request {
             is_too_large: true,
@@ -49,6 +52,7 @@ impl Request {
     }
 }
 
+/// The parsed requests that have not begun, in their order. Despite the name, not all are retries.
 #[derive(Default)]
 pub(super) struct RetryQueue {
     requests: VecDeque<Request>,
@@ -60,7 +64,8 @@ impl RetryQueue {
         self.requests.is_empty()
     }
 
-    /// Bytes of memory of the queued requests that subscribe or unsubscribe.
+    /// Bytes of memory of the queued requests that subscribe or unsubscribe. Only these are parsed
+    /// ahead in numbers: the others are at most a burst and a few single requests.
     pub(super) fn held(&self) -> usize {
         self.bytes
     }
@@ -74,6 +79,7 @@ impl RetryQueue {
         if let Ok(words) = &request.words
             && ClientState::changes_subscriptions(words)
         {
+            // `COMMAND_BYTES` is the fixed overhead of a command.
             let bytes = COMMAND_BYTES + words.iter().map(Bytes::len).sum::<usize>();
             (request.subscription, self.bytes) = (Some(bytes), self.bytes + bytes);
             request.announced = request.announced.or_else(|| client.announce(words));
@@ -106,6 +112,7 @@ impl ConnectionTask<'_> {
     /// Parses the requests that follow a change of subscriptions, up to the first of another kind.
     /// That may be a `PUBLISH`, which must not wait for a `SUBSCRIBE` that comes after it.
     pub(super) fn parse_ahead(&mut self) {
+        // `turn` is the work that this task may still do before it yields to others.
         while self.turn > 0 && self.may_parse_ahead() {
             let Some(request) = self.parse() else { break };
             self.turn -= 1;
@@ -113,11 +120,14 @@ impl ConnectionTask<'_> {
         }
     }
 
+    /// Whether one more request may be parsed ahead. If so, this has also reserved its memory.
     fn may_parse_ahead(&mut self) -> bool {
         let follows = match self.retry_queue.requests.back() {
             Some(last) => last.subscription.is_some(),
+            // A `SUBSCRIBE` under way runs alone. Other commands of a subscriber may match too.
             None => self.phase == Phase::Alone && self.client.is_subscriber(),
         };
+        // `is_open`: the connection still executes new requests.
         (follows && self.is_open() && self.retry_queue.bytes < Threshold::AheadBytes.get())
             && self.memory.try_hold(self.held() + COMMAND_BYTES)
     }

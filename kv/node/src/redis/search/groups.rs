@@ -1,10 +1,13 @@
-//! The coordinator of a search: it scatters requests about an index to all groups, and gathers
-//! their answers. [`ScatterGather`] decides what each search pass asks, and when the search is
-//! over.
+//! The coordinator of a search, which takes no locks, unlike that of a transaction. It scatters
+//! requests about an index to all groups, and gathers their answers. [`ScatterGather`] decides what
+//! each search pass asks, and when the search is over.
 //!
 //! A request is routed by an *anchor*, which is any shard of the group, and the group answers for
 //! all shards that it serves. Shards may move meanwhile. So a pass counts only if it is *whole*,
 //! which means that its answers cover each shard exactly once.
+//!
+//! The loops here need no pause: a leader that is not ready works or waits for about 250 ms before
+//! it says so.
 
 use super::Index;
 use crate::redis::command_context::CommandContext;
@@ -42,7 +45,8 @@ pub(super) struct Groups<'a> {
     /// The progress of the backfill (a new index's walk over the existing keys), if the last pass
     /// found it incomplete. A search that fails reports it.
     backfill: Option<Status>,
-    /// The id of the search for which the groups keep state, once that has begun.
+    /// The id of the search, once that has begun. Under it, each leader keeps its matches between
+    /// passes.
     search: Option<u64>,
 }
 
@@ -91,6 +95,7 @@ impl<'a> Groups<'a> {
         if self.anchors.is_empty() {
             self.add_anchors(0..total);
         }
+        // The definition identifies the index, and lets a shard that lacks it begin to build it.
         let definition = self.index.encoded.clone();
         let (request, anchors) = (encode(&IndexRequest { definition, task }), &self.anchors);
         let call = |cluster: Cluster| async move {
@@ -101,7 +106,8 @@ impl<'a> Groups<'a> {
             )
             .await
         };
-        // `call_everywhere` sends nothing itself: it gives `call` the command's time limit.
+        // `call` sends the requests. `call_everywhere` only allows it to reach any group, and gives
+        // it the command's time limit. `or_refusal` turns a failure into an error reply.
         let answers = match context.engine().call_everywhere(call).await {
             Err(Failure::Unavailable(why)) => Err(context.unavailable(&format!("{LATE}; {why}"))),
             answers => context.or_refusal(answers),
@@ -111,7 +117,8 @@ impl<'a> Groups<'a> {
             let unreadable = || context.unavailable("the answer of a group is unreadable");
             let Answer { shards, reply } = decode(&answer).ok_or_else(unreadable)?;
             if let IndexReply::Refused(error) = reply {
-                // The anchor is kept so that this group is told when the search is over.
+                // The anchor is kept so that this group is told when the search is over. The groups
+                // of the later answers are not told, and forget the search by themselves.
                 self.anchors.push(anchor);
                 return Err(Reply::Error(error));
             }
@@ -137,7 +144,9 @@ impl<'a> Groups<'a> {
                 sum.add(status.clone());
             }
         }
-        // Shards for which no status was reported count as complete.
+        // `shards` counts the shards that have reported a status, `complete` those whose backfill
+        // is done, and `progress` sums their fractions. All other shards count as complete, even if
+        // no answer has covered them.
         sum.progress += f64::from(total) - sum.shards as f64;
         (sum.complete, sum.shards) = (sum.complete + u64::from(total) - sum.shards, total.into());
         self.backfill = Some(sum).filter(|sum| !sum.is_complete());
@@ -160,7 +169,8 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// Returns the cluster's statistics for scoring these words. Without words, it asks no group.
+    /// Returns the cluster's statistics for scoring these words: the numbers of documents and of
+    /// words, and how many documents have each of these. Without words, it asks no group.
     async fn count(&mut self, words: &[Bytes]) -> CommandResult<Counts> {
         let mut is_whole = words.is_empty();
         let mut sum = Counts::default();
@@ -180,8 +190,8 @@ impl<'a> Groups<'a> {
         Ok(sum)
     }
 
-    /// Executes search passes until the result is a snapshot and the page's documents are loaded.
-    /// `request` was parsed from `command` and `args`.
+    /// Executes search passes until the result is a snapshot, and the documents that `LIMIT`
+    /// selects are loaded. `request` was parsed from `command` and `args`.
     async fn find(
         &mut self,
         request: Arc<Request>,
@@ -189,6 +199,7 @@ impl<'a> Groups<'a> {
         args: &[Bytes],
         memory: &mut Charge,
     ) -> CommandResult<ScatterGather> {
+        // The statistics are taken once, before the snapshot, and only if scores are needed.
         let counts = self.count(request.scored_words()).await?;
         let id = *self.search.insert(world::random::random_u64());
         let mut search = ScatterGather::new(request, command, args, counts, id);
@@ -200,9 +211,11 @@ impl<'a> Groups<'a> {
                 IndexReply::Pass(result) => Some(result),
                 _ => None,
             }));
-            // A group that is still scanning or backfilling has no result yet.
+            // A group has no result yet if its index is still being built, or if its scan for
+            // matches goes on in the next pass.
             let is_whole = is_whole && results.len() == groups;
             let is_over = search.add_pass(results, is_whole);
+            // The hits may take as many bytes as one transaction may read.
             check_size(search.size(), self.context.capacity().read)?;
             // Charges the hits to `memory`, and waits if the server is short of it.
             self.context.hold_listing(memory, search.size()).await?;
@@ -231,7 +244,7 @@ pub(super) async fn search(
     let mut groups = Groups::new(longer.as_ref().unwrap_or(context), index);
     let time = requested.unwrap_or(context.timeout());
     let result = timeout(time, async {
-        // Admission tells searches apart by their index, as a number that must not be 0.
+        // Admission has a limit for each index. The class 0 is taken by the leaders' long scans.
         let (context, class) = (groups.context, xxh3_64(&index.encoded) | 1);
         let permit = context.or_refusal(context.engine().admit_search(class).await)?;
         let search = groups.find(request, command, args, memory).await?;
@@ -241,6 +254,7 @@ pub(super) async fn search(
     });
     let result = result.await;
     // If a backfill was under way, its progress explains a failure better than the timeout does.
+    // Its `obstacle` is why it cannot proceed, if anything prevents it.
     match (result, groups.backfill.take()) {
         (Ok(Ok(search)), _) => Ok(search),
         (_, Some(status)) => Err(context.unavailable(&format!(

@@ -1,8 +1,11 @@
-//! Computes the index entries of due documents, whose stored entries are missing or out of date.
+//! Computes the index entries of due documents, whose stored entries are missing or out of date. An
+//! *entry* here is never one of the log: it has all that a search needs to match, score and sort
+//! one document.
 //!
-//! The indexer needs these entries to propose them, and every search needs them until they are
-//! stored. An LRU cache lets them all share the work. Heavy computations run on another thread, so
-//! that they do not stall the server.
+//! The [indexer](super::indexer), a task of the leader, gets them from [`Entries::make`] and stores
+//! them through the Raft log. Until then, every search gets them from [`Entries::fill_in`]. An LRU
+//! cache lets them all share the work. Heavy computations run on another thread, so that they do
+//! not stall the server.
 
 use bytes::Bytes;
 use kv_machine::index_query::DocumentState;
@@ -13,7 +16,8 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 use world::sync::{aside, lock};
 
-/// Work on more bytes of documents than this is done on another thread.
+/// Work on more bytes of documents than this is *heavy*, and is done on another thread. This is
+/// unrelated to the work budget of transactions.
 pub(super) const LIGHT: usize = 32 << 10;
 /// The bytes that a cached entry counts besides its own and those of its key.
 const OVERHEAD: usize = 160;
@@ -23,10 +27,12 @@ pub(super) type EntryResult = Result<Bytes, String>;
 
 /// A document that needs an entry.
 pub(super) struct Source {
+    /// The id is the hash of the definition, so a changed definition finds no old entry.
     pub(super) index: (IndexId, Arc<Definition>),
     pub(super) key: Bytes,
-    /// The version of the key, under which the entry is cached. It is `None` if the hash has fields
-    /// with a TTL. The version then does not determine the content, and the entry is not cached.
+    /// The version of the key, under which the entry is cached. It rises with every change, even
+    /// across a deletion. It is `None` if the hash has fields with a TTL. The version then does not
+    /// determine the content, and the entry is not cached.
     pub(super) version: Option<u64>,
     pub(super) document: Document,
 }
@@ -46,6 +52,7 @@ pub(super) struct Entries {
     heavy: Arc<Semaphore>,
 }
 
+/// The bytes that an entry counts in the cache. The text of an error is not counted.
 fn size(key: &Bytes, entry: &EntryResult) -> usize {
     OVERHEAD + key.len() + entry.as_ref().map_or(0, Bytes::len)
 }
@@ -71,8 +78,8 @@ impl Entries {
             return work();
         }
         let turn = self.heavy.clone().acquire_owned().await;
-        // `aside` runs the work on the blocking pool. The permit moves to that thread, because the
-        // work goes on even if this future is dropped.
+        // `aside` runs the work on the blocking pool. The permit, `turn`, moves to that thread and
+        // is dropped after the work, because that goes on even if this future is dropped.
         aside(move || (work(), drop(turn)).0).await
     }
 
@@ -91,6 +98,8 @@ impl Entries {
         };
         let name = (source.index.0, Bytes::copy_from_slice(&source.key));
         *bytes += size(&name.1, entry);
+        // `push` returns the key's earlier entry, if any. The loop subtracts that first, and then
+        // evicts while the cache is over its limit.
         let mut evicted = entries.push(name, (version, entry.clone()));
         while let Some(((_, key), (_, entry))) = evicted
             .take()
@@ -123,7 +132,8 @@ impl Entries {
     }
 
     /// Fills in the entry of each document that has only its content. A document that cannot be
-    /// indexed gets an empty entry, which matches nothing.
+    /// indexed gets an empty entry, which matches nothing. Keys that are no documents of the index,
+    /// or were not read, stay as they are.
     pub(super) async fn fill_in(
         &self,
         index: (IndexId, Arc<Definition>),
