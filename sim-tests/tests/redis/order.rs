@@ -262,10 +262,20 @@ async fn a_read_of_more_keys_than_a_transaction_can_have_shows_one_moment() {
         let is_refused = |why: &str| why.contains("keep changing");
         assert!(matches!(&beside_writes[..], [Err(Failure::Refused(why))] if is_refused(why)));
         sleep(Duration::from_secs(1)).await;
-        let alone = reader.exchange(&read, Duration::from_secs(60)).await;
-        assert!(
-            matches!(&alone[..], [Ok(Reply::Array(all))] if all[0] == all[1] && all[0] != all[2])
-        );
+        // The first writer was dropped before it had read its last reply.
+        let mut writer = proxy(2).await;
+        let inserting = async {
+            for n in 0..u64::MAX {
+                ask(&mut writer, &format!("set other{n} v")).await;
+            }
+        };
+        let beside_inserts = tokio::select! {
+            biased;
+            replies = reader.exchange(&read, Duration::from_secs(60)) => replies,
+            () = inserting => unreachable!("it goes on for ever"),
+        };
+        let is_whole = |all: &[Reply]| all[0] == all[1] && all[0] != all[2];
+        assert!(matches!(&beside_inserts[..], [Ok(Reply::Array(all))] if is_whole(all)));
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

@@ -13,7 +13,8 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     behind.chain(upgrade(survey)).collect()
 }
 
-/// A group rises to the cluster's level only when its leader has heard that all members read it.
+/// A group stays below the cluster's level while a member does not read it, and for 30 s while its
+/// leader has not reached a member.
 fn behind(survey: &Survey, group: &Group) -> Option<Finding> {
     let (cluster, own) = (survey.level?, group.leader()?.build()?.level?);
     let silent = group

@@ -176,6 +176,14 @@ impl Cluster {
         Ok(None)
     }
 
+    /// The versions of a read's keys, however many they are. Unlike those of `WATCH`, the version
+    /// of an absent key does not change when other keys are created.
+    pub(crate) async fn read_versions(&self, read: &Read) -> Result<Vec<u64>, Failure> {
+        let op = Op::Redis(kv_redis::Op::Read(read.clone()));
+        let claims = claims(&[op], self.shards().await?);
+        Ok(versions(&self.read_all_shards(&claims, 0).await?))
+    }
+
     /// Checks a read's limits, and returns its claims and the computation that executes it on a
     /// workspace.
     async fn prepare_read(

@@ -70,18 +70,15 @@ impl Context<'_> {
     /// The parts are read at different moments. They form a consistent snapshot all the same if no
     /// key's version has changed from before the first part until after the last.
     pub(super) async fn read_in_parts(self, read: &Read, limit: usize) -> Result<Reply, Failure> {
-        let (Read::GetAll(keys) | Read::Exists(keys)) = read else {
+        if let Read::Watch(_) = read {
             return self.read_each_part(read, limit).await;
-        };
-        // `Read::Watch` only returns the versions of keys. It registers nothing.
-        let versions = Read::Watch(keys.clone());
-        let mut before = self.read_each_part(&versions, limit).await?;
+        }
+        let versions = |cluster: Cluster| async move { cluster.read_versions(read).await };
+        let mut before = self.call_everywhere(versions).await?;
         for _ in 0..READ_TRIES {
             let reply = self.read_each_part(read, limit).await?;
-            let after = self.read_each_part(&versions, limit).await?;
-            if matches!(after, Reply::Error(_)) {
-                return Ok(after);
-            } else if after == before {
+            let after = self.call_everywhere(versions).await?;
+            if after == before {
                 return Ok(reply);
             }
             before = after;
