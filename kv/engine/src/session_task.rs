@@ -264,7 +264,7 @@ impl<P: Payload> SessionTask<P> {
         } = finished;
         let error = match call {
             Call::Write(attempt, sent) => {
-                if !matches!(answer, Answer::RouteError(_)) {
+                if P::TAKES_ONE_ENTRY && !matches!(answer, Answer::RouteError(_)) {
                     self.router.latency.note(sent.elapsed());
                 }
                 self.session.answer(attempt, answer)

@@ -18,6 +18,8 @@ use world::clock::Instant;
 pub trait Payload: Default + Send + Sync + 'static {
     /// The result of executing the payload.
     type Done: Send;
+    /// Whether the answer takes one log entry, so that its time is the latency of a write.
+    const TAKES_ONE_ENTRY: bool = true;
 
     /// Whether the payload is a filler.
     fn is_empty(&self) -> bool;
@@ -154,6 +156,7 @@ pub struct JobsPayload {
 
 impl Payload for JobsPayload {
     type Done = JobsReport;
+    const TAKES_ONE_ENTRY: bool = false;
 
     fn is_empty(&self) -> bool {
         self.jobs.is_empty()
