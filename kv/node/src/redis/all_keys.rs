@@ -401,9 +401,8 @@ async fn flush(context: &CommandContext, database: Option<u8>) -> Result<Reply, 
     }
     let has_dropped =
         has_indexes && super::search::drop_all(&context.as_proxy_same_deadline()).await?;
-    let mut filled = sizes.iter().filter(|size| size.keys > 0);
-    let has_keys = filled.any(|size| database.is_none_or(|only| only == size.database));
-    let several = has_dropped || has_keys && shards.len() > 1;
+    // Even shards that were empty just now may have got keys before their flush.
+    let several = has_dropped || shards.len() > 1;
     let flushed = context.engine().flush(shards, database, WIDTH).await;
     context
         .or_refusal(flushed.map_err(|failure| if several { failure.in_part() } else { failure }))?;
