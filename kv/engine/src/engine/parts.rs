@@ -1,7 +1,7 @@
 //! [`Route::Parts`](crate::route::Route::Parts): scatter-gather for a command on many keys, with
 //! one request for each shard. A *part* is the command's keys in one shard.
 //!
-//! It is the route of `WATCH`, and the last resort of an `MGET`, `EXISTS` or `DEL` that exceeds the
+//! `WATCH` takes this route. So does, as a last resort, an `MGET`, `EXISTS` or `DEL` beyond the
 //! limits of a transaction. The reads are validated afterwards. The `DEL` is not atomic.
 
 use super::Context;

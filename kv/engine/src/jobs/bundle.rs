@@ -89,7 +89,7 @@ impl Bundle {
     }
 
     /// Builds the bundle's report. `open` supplies the outcome of each job that is not left out.
-    /// Its second argument says whether that job follows one that is not done.
+    /// The second argument of `open` says whether that job follows one that is not done.
     pub(super) fn report(&self, mut open: impl FnMut(&Slot, bool) -> JobOutcome) -> JobsReport {
         let mut outcomes: Vec<JobOutcome> = Vec::with_capacity(self.slots.len());
         for slot in &self.slots {

@@ -70,8 +70,8 @@ impl Payload for Vec<Op> {
 /// A step whose *shares*, the writes of each connection in it, may be withdrawn while it is in
 /// flight.
 ///
-/// Its copies then differ. Whichever arrives first uses the number, and has a result for each share
-/// that is still wanted.
+/// Resent copies of the step then differ. The copy that arrives first uses the number, and has a
+/// result for each share that is still wanted.
 #[derive(Default)]
 pub struct RevocableStep {
     /// The step with all its shares.

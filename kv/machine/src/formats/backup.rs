@@ -35,7 +35,7 @@ pub enum Step {
     End {
         /// The id of the backup.
         id: u128,
-        /// It is finished, and this is the wall-clock time of its cut.
+        /// The wall-clock time of the backup's cut, if the backup is finished.
         finished_ms: Option<u64>,
     },
     /// Notes the backup that the cluster is being filled from. `None`, or a

@@ -195,7 +195,7 @@ impl CommandContext {
     }
 
     /// Derives a context that reaches any group, for a part of this command that shares its time.
-    /// It does not wait for the connection's in-doubt writes.
+    /// The derived context does not wait for the connection's in-doubt writes.
     pub(super) fn as_proxy_same_deadline(&self) -> CommandContext {
         let mut context = self.as_proxy();
         context.caller.time = self.caller.time.clone();

@@ -14,8 +14,8 @@ pub(super) enum Change {
     /// `WATCH` has ended. These keys are watched if the reply has their versions.
     Watch(Vec<Bytes>),
     /// The commands about the connection within a transaction, each with its index in the reply.
-    /// They are executed now if the transaction has committed. If they change what is tracked, the
-    /// footprint has the keys that the transaction has read.
+    /// These commands are executed now if the transaction has committed. If they change what is
+    /// tracked, the footprint has the keys that the transaction has read.
     Commands(Vec<(usize, Local)>, Option<Arc<Footprint>>),
     /// The connection logs in as this user. If `HELLO` has logged in, its other arguments follow.
     Login(Login, Option<Vec<Bytes>>),
