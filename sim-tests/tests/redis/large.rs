@@ -1,5 +1,6 @@
 //! Writes that take many log entries, and what they cost.
 
+mod neighbours;
 mod round_trips;
 mod shards;
 mod values;

@@ -22,6 +22,7 @@ use kv_wire::step::StepReply;
 use kv_wire::txn::Call;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
 use world::Boxed;
 use world::clock::Duration;
 use world::random::random_u64;
@@ -63,6 +64,8 @@ pub struct BatchWaiter {
     pub(crate) should_split: Box<SplitRule>,
     /// Filled in by the coordinator, for the batch to read afterwards.
     pub(crate) outcome: Mutex<WaitOutcome>,
+    /// Notified when the batch begins to stage its changes.
+    pub(crate) stages: Option<Arc<Notify>>,
 }
 
 /// What a transaction batch has learned while it waited.

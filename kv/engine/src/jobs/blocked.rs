@@ -84,7 +84,7 @@ impl BatchQueues {
                 take_free(bundles, &BTreeSet::from_iter(blocked))
             });
             if !free.is_empty() {
-                spawn(self.clone().run(queue_key.clone(), free, places.take()));
+                spawn((self.clone()).run(queue_key.clone(), free, places.take(), None));
             }
         }
     }

@@ -2,8 +2,9 @@
 //! and a batch leader has one for forwarded jobs.
 //!
 //! Each queue has a task that executes one batch at a time, with everything that waits. So more
-//! clients make the batches larger, and not the lock queues longer. Only a batch that is full
-//! begins beside the current one, and waits for it in the lock queues, by its priority.
+//! clients make the batches larger, and not the lock queues longer. A batch begins beside the
+//! current one only if it is full, or if the current one stages large changes. It then waits for
+//! that one in the lock queues, by its priority.
 //!
 //! Jobs wait in *bundles*: those of one forwarded request, or consecutive ones of a connection. A
 //! *place* is a waiter's entry in the lock queue of a group's leader.
@@ -161,10 +162,8 @@ impl BatchQueues {
             .filter(|count| *count < bundles.len())
         {
             world::mark!("jobs: a full round begins beside the last");
-            spawn(
-                self.clone()
-                    .run(queue_key.clone(), bundles.drain(..count).collect(), None),
-            );
+            let batch = bundles.drain(..count).collect();
+            spawn((self.clone()).run(queue_key.clone(), batch, None, None));
         }
     }
 
@@ -174,10 +173,20 @@ impl BatchQueues {
             if let (QueueKind::Blocked(shard), _) = queue_key {
                 return self.drain_blocked(queue_key, shard).await;
             }
+            let mut stages = Arc::new(Notify::new());
             while let Some(batch) = self.with_waiting(&queue_key, |bundles| {
                 bundles.drain(..fit(bundles)).collect()
             }) {
-                self.clone().run(queue_key.clone(), batch, None).await;
+                let signal = Some(stages.clone());
+                let mut running = self.clone().run(queue_key.clone(), batch, None, signal);
+                tokio::select! {
+                    biased;
+                    () = &mut running => continue,
+                    () = stages.notified() => {}
+                }
+                // Staging takes many round trips, for which jobs on other keys must not wait.
+                spawn(running);
+                stages = Arc::default();
             }
         })
     }

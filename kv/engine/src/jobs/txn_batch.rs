@@ -32,7 +32,7 @@ use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn_batch::{BatchLeader, JobOutcome, JobsReport, Receipt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use world::Boxed;
 use world::clock::{Instant, now};
 use world::random::random_u64;
@@ -54,6 +54,8 @@ struct TxnBatch<'a> {
     lowest_conflict: Option<ShardId>,
     /// Guards that [keep places](keep_places) in lock queues for the jobs that were left out.
     kept_places: Vec<oneshot::Sender<()>>,
+    /// See [`BatchWaiter::stages`].
+    stages: Option<Arc<Notify>>,
 }
 
 impl BatchQueues {
@@ -64,6 +66,7 @@ impl BatchQueues {
         queue_key: QueueKey,
         queued_bundles: Vec<QueuedBundle>,
         places: Option<QueuePlaces>,
+        stages: Option<Arc<Notify>>,
     ) -> Boxed<'static, ()> {
         Box::pin(async move {
             let shards = self.transactor.cluster.shards().await;
@@ -74,6 +77,7 @@ impl BatchQueues {
                 shards: *shards.as_ref().unwrap_or(&0),
                 lowest_conflict: None,
                 kept_places: Vec::new(),
+                stages,
             };
             let reports = match shards {
                 Ok(_) => batch.execute(places).await,
@@ -264,6 +268,7 @@ impl TxnBatch<'_> {
             brief_wait,
             should_split: Box::new(should_split),
             outcome: Default::default(),
+            stages: self.stages.clone(),
         }
     }
 

@@ -6,6 +6,7 @@
 //! shard. Large ones are *staged*: their shards store them before the commit.
 
 use super::{Coordinator, LockLayout, LockingMode, refusal};
+use crate::cluster::WaitPolicy;
 use crate::cluster::lock_times::MAX_SKEW;
 use crate::failure::Failure;
 use bytes::Bytes;
@@ -84,6 +85,11 @@ impl Coordinator<'_> {
             let is_staged = is_cut || parts.values().any(|part| slices::needs_staging(part));
             heavy_permit
                 .take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
+            if let WaitPolicy::AsBatch(waiter) = &self.wait_policy
+                && let Some(stages) = waiter.stages.as_ref().filter(|_| is_staged)
+            {
+                stages.notify_one();
+            }
             let commit_parts = match is_staged {
                 true => Box::pin(self.stage(id, workspace, parts, is_cut)).await,
                 false => (check_recorded(parts.values()))
