@@ -108,6 +108,10 @@ impl Machine for Controller {
         self.level
     }
 
+    fn is_unused(&self) -> bool {
+        self.latest() == 0 && self.users.is_empty()
+    }
+
     fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
         *self = Controller {
             site: self.site,

@@ -94,6 +94,10 @@ fn run_with_restarts(
         }
         loop {
             match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
+                Err(end @ Fatal::Emptied) => {
+                    tracing::warn!("{end}");
+                    crate::access::secret::forget(&disk).await;
+                }
                 Err(end) if end.is_restart() => info!("{end}"),
                 ended => return ended,
             }

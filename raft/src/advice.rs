@@ -2,6 +2,7 @@
 //! reason. `kvctl status` begins a new line at each "; ".
 
 use raft_api::phrases::{MEMBER_COMMAND, START_EMPTY, split_at_member_command};
+use world::net::Hello;
 
 /// For a server that shows up as member `node` with another disk than that member's.
 pub(crate) fn emptied(group: u64, node: u64) -> String {
@@ -34,6 +35,22 @@ pub(crate) fn emptied_again(
 /// For a member whose directory lacks what the member has promised, for this reason.
 pub(crate) fn outdated(group: u64, node: u64, reason: &str) -> String {
     format!("{START_EMPTY} and run `{MEMBER_COMMAND} replace {group} {node}`; {reason}")
+}
+
+/// For a sole initial member that is called by `peer`, a member of an older group with its number.
+/// `file` keeps the server from starting.
+pub(crate) fn second_group(group: u64, peer: &Hello, file: &str) -> String {
+    let (_, node) = peer.to.unwrap_or_default();
+    format!(
+        "this server has founded group {group} a second time, and has stopped: node {} at {} \
+         belongs to the first one, and expects its member {node} at this address. The directory is \
+         kept, because it may hold writes that the first group lacks. To return to the first group, \
+         move the directory aside, {START_EMPTY} with --join in place of --id and --peers, and run \
+         `{MEMBER_COMMAND} replace {group} {node}` with the first cluster's controllers. To serve \
+         this directory instead, stop the first group's servers or keep them from reaching this \
+         one, and delete {file}",
+        peer.node, peer.address
+    )
 }
 
 /// Whether a reason says what to do. Every peer gives the same one, so it is shown once, and

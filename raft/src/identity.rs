@@ -13,6 +13,7 @@
 //! directory.
 
 mod peer_check;
+pub(crate) mod second_group;
 
 pub use peer_check::PeerCheck;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +73,7 @@ pub struct Identity {
 /// The part of an [`Identity`] that matters only once the members of a group change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Later {
-    /// The id in the server's flags, if the group has admitted it under another number.
+    /// The id in the server's flags, if it has another number or waits for one.
     pub id: Option<u64>,
     /// The members of the group have changed since its bootstrap. The log names them; the flags of
     /// a server may still name the initial ones.
@@ -184,6 +185,9 @@ pub enum IdentityError {
         /// The data file or directory that was found.
         found: String,
     },
+    /// The directory has founded a group that existed already. The text says what to do.
+    #[error("{0}")]
+    SecondGroup(String),
     /// The disk failed, or the directory may not be written.
     #[error("data directory {path}: {source}")]
     Io {
@@ -282,6 +286,7 @@ pub fn open(disk: &Disk, group: u64, node: u64) -> Result<(Identity, DirLock), I
             expected: name_of(group, node),
         });
     }
+    second_group::check(disk, &identity)?;
     if identity.boot > 0 {
         identity.before.insert(0, identity.nonce);
         identity.before.truncate(STARTS);
@@ -323,17 +328,25 @@ fn clear(disk: &Disk) -> io::Result<()> {
 /// A new identity, for a directory without data.
 fn make(disk: &Disk, group: u64, node: u64) -> Result<Identity, IdentityError> {
     let names = disk.list("").map_err(io_error(disk))?;
-    let is_data = |name: &&String| {
-        name.as_str() == "log" || name.as_str() == "CURRENT" || name.starts_with("state-")
-    };
+    let is_data = |name: &&String| name.as_str() == LOG || is_state(name);
     if let Some(found) = names.iter().find(is_data) {
         return Err(IdentityError::Missing {
             path: disk.path("").display().to_string(),
             found: found.clone(),
         });
     }
-    Ok(Identity {
-        disk: world::random::random_u128(),
+    Ok(fresh(group, node, world::random::random_u128()))
+}
+
+/// Whether a file at the root of the directory is a part of the state.
+fn is_state(name: &str) -> bool {
+    name == "CURRENT" || name.starts_with("state-")
+}
+
+/// The identity of a directory that has never been started.
+pub(crate) fn fresh(group: u64, node: u64, disk: u128) -> Identity {
+    Identity {
+        disk,
         cluster: None,
         group,
         node,
@@ -346,7 +359,7 @@ fn make(disk: &Disk, group: u64, node: u64) -> Result<Identity, IdentityError> {
         before: Vec::new(),
         later: Later::default(),
         first_release: false,
-    })
+    }
 }
 
 /// Replaces the identity file durably. Blocking.

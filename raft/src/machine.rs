@@ -33,6 +33,12 @@ pub trait Machine: Send + 'static {
         0
     }
 
+    /// Whether the state holds nothing that a client or an operator has stored. A sole initial
+    /// member discards such a state when it finds that its group existed before it.
+    fn is_unused(&self) -> bool {
+        false
+    }
+
     /// Whether the first release began the group's log, if [`Machine::first_release`] matters to
     /// this machine. Called at start, after `load`. `commands` are those of the log if that release
     /// has written all of it, and otherwise none.

@@ -81,6 +81,18 @@ pub(crate) async fn adopt(trust: &Trust, disk: &Disk, found: ClusterSecret) {
     trust.set_secret(found.secret, found.is_everywhere);
 }
 
+/// Forgets the secret of a cluster that this server has left. Like a new server, it then takes that
+/// of `--secret-file` at its next start, and that of the controllers once it hears it.
+pub async fn forget(disk: &Disk) {
+    let own = disk.clone();
+    if let Err(error) = disk.job(move || own.write_atomic(FILE, b"")).await {
+        warn!(%error, "the secret of the former cluster cannot be removed");
+    }
+    if let Some(trust) = trust::installed() {
+        trust.leave_cluster();
+    }
+}
+
 /// Asks the controllers once, unless there is nothing more to learn.
 pub(crate) async fn fetch(ctrlers: &Client, disk: &Disk) {
     if let Some(trust) = unsettled()

@@ -65,6 +65,10 @@ fn key(name: &str) -> Vec<u8> {
 }
 
 impl Table {
+    pub(super) fn is_empty(&self) -> bool {
+        self.users.by_name.is_empty()
+    }
+
     pub(super) fn load(rows: &Rows) -> Result<Table, StoreError> {
         let damage = || damaged("users", 0, "does not decode");
         let mut users = Users::default();

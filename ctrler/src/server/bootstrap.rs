@@ -13,10 +13,17 @@ use world::log_backoff::LogBackoff;
 const PAUSE: Duration = Duration::from_millis(100);
 /// Time for one attempt to bootstrap the cluster.
 const DEADLINE: Duration = Duration::from_secs(2);
+/// Time for which a sole initial controller waits before it begins a cluster. If it was emptied,
+/// its former peers call every 250 ms, and their call stops it before any group can join.
+const FORMER_PEERS: Duration = Duration::from_millis(350);
 
 /// Waits until the cluster is bootstrapped, and stores its id on this server's disk. The leader
 /// proposes the first command, or raises an old cluster to the lowest level that is served.
 pub(super) async fn run(replica: Replica<Controller>, shards: u32) -> Result<(), Fatal> {
+    let is_founder = replica.setup().0.peers.len() == 1 && replica.identity().id() != 0;
+    if is_founder && replica.cluster().is_none() {
+        sleep(FORMER_PEERS).await;
+    }
     let (cluster, fixed) = until_known(&replica, shards).await;
     // The default has differed between releases, and nobody has asked for it.
     if fixed != shards && shards != ctrler_client::config::DEFAULT_SHARDS {

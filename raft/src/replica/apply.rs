@@ -156,6 +156,7 @@ impl<M: Machine> Applier<M> {
             }
         }
         self.refuse_reads(&ReadError::Stopped);
+        self.shared.apply.publish_unused(self.machine.is_unused());
         Ok(self.store.close().await?)
     }
 

@@ -132,6 +132,12 @@ pub enum Fatal {
         /// Index of the snapshot.
         index: Index,
     },
+    /// No failure: this server had founded its group a second time, and has stored nothing for
+    /// clients. It must start again, and then waits to be admitted to the first one.
+    #[error(
+        "this server was emptied, and its group still runs: start again, and wait to be admitted"
+    )]
+    Emptied,
     /// The group continued without this server, after a majority of its members was lost.
     #[error(
         "group {group} continued without a majority, and without this server, in era {era}: its data may \
@@ -152,6 +158,9 @@ pub enum Fatal {
 impl Fatal {
     /// Whether this is no failure, and the server must start again.
     pub fn is_restart(&self) -> bool {
-        matches!(self, Fatal::Admitted(_) | Fatal::OldState { .. })
+        matches!(
+            self,
+            Fatal::Admitted(_) | Fatal::OldState { .. } | Fatal::Emptied
+        )
     }
 }

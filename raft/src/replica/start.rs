@@ -7,14 +7,14 @@ use super::consensus::Consensus;
 use super::error::Fatal;
 use super::handle::Replica;
 use super::log_task;
-use super::members::{bootstrap, first_release};
+use super::members::{bootstrap, first_release, founder};
 use super::net::peers::Peers;
 use super::options::Options;
 use super::shared::{Receivers, Shared};
 use super::snapshot::old_state;
 use super::space::disk_watch;
 use super::trace;
-use crate::identity::{self, Identity};
+use crate::identity::{self, Identity, IdentityError};
 use crate::log::{Log, LogError, LogOwner, Recovered};
 use crate::machine::Machine;
 use crate::space::Ledger;
@@ -332,7 +332,12 @@ fn supervise(shared: Arc<Shared>, mut tasks: Tasks) -> Boxed<'static, Result<(),
         if let Some(Fatal::OldState { index }) = end {
             old_state::remove(&shared, index).await?;
         }
-        end.map_or(Ok(()), Err)
+        match end {
+            Some(Fatal::Identity(IdentityError::SecondGroup(reason))) => {
+                Err(founder::record(&shared, reason).await)
+            }
+            end => end.map_or(Ok(()), Err),
+        }
     })
 }
 

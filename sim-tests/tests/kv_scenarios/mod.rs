@@ -10,6 +10,7 @@ mod disks;
 mod failover;
 mod finding;
 mod first_release;
+mod founder;
 mod many_groups;
 mod members;
 mod moves;

@@ -36,7 +36,10 @@ fn no_group(survey: &Survey) -> Option<Finding> {
     survey.config.as_ref().filter(|c| c.groups.is_empty())?;
     let problem = "the cluster has no group, so no shard is served.";
     let command = "kvctl join GID=HOST:PORT,HOST:PORT,HOST:PORT";
-    let mend = ("Start the members of a group, and let it join:", command);
+    let remedy = "If this machine was emptied and its cluster runs elsewhere, do not go on: start \
+                  its servers empty with --join, and replace its members there. In a new cluster, \
+                  start the members of a group, and let it join:";
+    let mend = (remedy, command);
     Some(Finding::new(Check::Shards, problem, mend).critical_if(true))
 }
 

@@ -28,6 +28,11 @@ impl Machine for KvMachine {
         self.shards.level()
     }
 
+    fn is_unused(&self) -> bool {
+        // Only a configuration gives a group shards.
+        self.shards.config() == 0
+    }
+
     fn is_of_first_release(&self, commands: &[Bytes]) -> bool {
         // Only a leader whose first entry is committed proposes this command.
         let begins =

@@ -124,6 +124,10 @@ fn run_with_restarts(
         }
         loop {
             match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
+                Err(end @ Fatal::Emptied) => {
+                    warn!(group = options.replica.group, "{end}");
+                    ctrler::access::secret::forget(&disk).await;
+                }
                 Err(end) if end.is_restart() => info!(group = options.replica.group, "{end}"),
                 ended => return ended,
             }

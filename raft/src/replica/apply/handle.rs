@@ -3,7 +3,7 @@
 use super::events::Apply;
 use crate::store::Stamp;
 use raft_protocol::Index;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 
 /// Sends events to the apply task, and tells what it has published.
@@ -17,6 +17,7 @@ pub(crate) struct ApplyHandle {
     snapshot_bytes: AtomicU64,
     budget: AtomicUsize,
     level: AtomicU32,
+    is_unused: AtomicBool,
 }
 
 impl ApplyHandle {
@@ -33,6 +34,7 @@ impl ApplyHandle {
             snapshot_bytes: AtomicU64::new(u64::MAX),
             budget: AtomicUsize::new(usize::MAX),
             level: AtomicU32::new(0),
+            is_unused: AtomicBool::new(false),
         };
         (handle, events_rx)
     }
@@ -90,6 +92,16 @@ impl ApplyHandle {
     /// Publishes [`ApplyHandle::level`].
     pub(super) fn publish_level(&self, level: u32) {
         self.level.store(level, Ordering::Relaxed);
+    }
+
+    /// Whether the apply task has ended with a state that [is unused](crate::Machine::is_unused).
+    pub(crate) fn is_unused(&self) -> bool {
+        self.is_unused.load(Ordering::Relaxed)
+    }
+
+    /// Publishes [`ApplyHandle::is_unused`].
+    pub(super) fn publish_unused(&self, is_unused: bool) {
+        self.is_unused.store(is_unused, Ordering::Relaxed);
     }
 
     /// Publishes what is applied.

@@ -10,7 +10,7 @@
 
 use super::change;
 use super::handshake::link;
-use crate::advice::has_remedy;
+use crate::advice::{self, has_remedy};
 use crate::identity::{Identity, IdentityError};
 use crate::replica::CHANNEL;
 use crate::replica::apply::events::Apply;
@@ -187,10 +187,13 @@ pub(crate) fn bootstrap(
     // At once, and not when the future is first polled: the status must never claim that this node
     // votes.
     let joins = shared.options.node == 0;
-    let reason = if joins {
-        format!("admit it with `{MEMBER_COMMAND} add` or `replace`; it is no member yet")
-    } else {
-        NOT_BOOTSTRAPPED.to_owned()
+    let in_flags = shared.identity.read().id();
+    let reason = match (joins, in_flags) {
+        (false, _) => NOT_BOOTSTRAPPED.to_owned(),
+        (true, 0) => {
+            format!("admit it with `{MEMBER_COMMAND} add` or `replace`; it is no member yet")
+        }
+        (true, founder) => advice::emptied(shared.options.group, founder),
     };
     shared.standing.set_not_voting(Some(reason));
     async move {

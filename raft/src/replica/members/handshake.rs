@@ -5,7 +5,7 @@
 //! acknowledgements, so it is refused. For that, each member records the starts of the others
 //! durably, and ignores a peer until then.
 
-use super::first_release;
+use super::{first_release, founder};
 use crate::advice;
 use crate::identity::{self, Identity, PeerCheck};
 use crate::replica::error::Fatal;
@@ -134,6 +134,7 @@ pub(crate) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
 pub(crate) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, String> {
     let own_group = shared.options.group;
     let own_node = shared.options.node;
+    founder::check(shared, peer)?;
     check_cluster(&shared.identity.read(), peer)?;
     check_certificate(shared, peer)?;
     if is_left_behind(shared, peer) {

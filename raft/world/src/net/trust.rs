@@ -164,6 +164,11 @@ impl Trust {
         (self.is_everywhere).fetch_or(is_everywhere, Ordering::Relaxed);
     }
 
+    /// Takes in that this server has left its cluster. The next one may have another secret.
+    pub fn leave_cluster(&self) {
+        self.is_everywhere.store(false, Ordering::Relaxed);
+    }
+
     /// Whether all members of the cluster are known to have the secret.
     pub fn is_everywhere(&self) -> bool {
         self.is_everywhere.load(Ordering::Relaxed)
