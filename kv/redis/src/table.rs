@@ -84,6 +84,11 @@ pub fn rows() -> impl Iterator<Item = &'static Command> {
     COMMANDS.iter().flat_map(with_subcommands)
 }
 
+/// Whether only a Sentinel has this command. Tools tell the kind of a server by its refusal.
+pub fn is_for_sentinels(command: &Command) -> bool {
+    command.group == "sentinel"
+}
+
 /// Finds a command by its name in any case.
 pub fn find_any_case(name: &[u8]) -> Option<&'static Command> {
     let mut at = place(name);
@@ -123,16 +128,23 @@ pub fn resolve(request: &[Bytes]) -> Result<&'static Command, Reply> {
 }
 
 fn unknown(request: &[Bytes]) -> Reply {
-    let (name, args) = request
-        .split_first()
-        .map_or((&[][..], request), |(name, args)| (name, args));
-    if let (Some(command), Some(word)) = (find_any_case(name), args.first()) {
+    if let [name, word, ..] = request
+        && let Some(command) = find_any_case(name)
+    {
         return Reply::error(format_args!(
             "unknown subcommand '{}'. Try {} HELP.",
             beginning(word, 128),
             command.name.to_uppercase()
         ));
     }
+    unknown_command(request)
+}
+
+/// The reply to a request whose first word is no command.
+pub fn unknown_command(request: &[Bytes]) -> Reply {
+    let (name, args) = request
+        .split_first()
+        .map_or((&[][..], request), |(name, args)| (name, args));
     let mut shown = String::new();
     for argument in args {
         if shown.len() >= 128 {

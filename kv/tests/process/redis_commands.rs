@@ -242,14 +242,14 @@ fn the_subscribers_of_a_sentinel_hear_where_to_go_when_a_server_is_silent() {
     let _turn = crate::machine::turn();
     let up = Up::start(1, 3, 1);
     let [first, second, own] = [1, 2, 3].map(|member| proxy(&up, 1, member));
-    let (mut redis, mut subscriber) = (Redis::connect(own), Redis::connect(own));
+    let (mut redis, mut subscriber) = (Redis::connect(own), Redis::connect(own + 500));
     let mut sentinel = Redis::connect(own + 500);
+    let named = sentinel.ask("sentinel get-master-addr-by-name mymaster");
     assert_eq!(sentinel.ask("psubscribe *"), "[psubscribe * 1]");
     assert_eq!(
         subscriber.ask("subscribe +switch-master"),
         "[subscribe +switch-master 1]"
     );
-    let named = redis.ask("sentinel get-master-addr-by-name mymaster");
     assert_eq!(named, format!("[127.0.0.1 {first}]"));
     redis.ask("publish +switch-master elsewhere");
     // By then the subscriber's server has seen all three.

@@ -62,7 +62,8 @@ async fn a_server_that_is_cut_off_lets_go_of_every_client() {
             part(&cluster, side, &others);
             assert_eq!(are_closed(all, SOON).await, [true; 3], "from {others:?}");
             let asked = "sentinel get-master-addr-by-name mymaster";
-            let named = ask(&mut proxy(1).await, asked).await;
+            let sentinel = Connection::open(&redis_address(RedisPort::Sentinel, 1, 1)).await;
+            let named = ask(&mut sentinel.expect("the port is open"), asked).await;
             let own = Reply::Array(["10.0.1.1", "9000"].map(Reply::bulk).into());
             assert_ne!(named, own);
             cluster.nodes.heal();

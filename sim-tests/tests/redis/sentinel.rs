@@ -24,6 +24,12 @@ async fn open(group: u64, node: u64) -> Connection {
     Connection::open(&address).await.expect("the server runs")
 }
 
+/// The reply to a command, as [`shown`] has it.
+async fn said(connection: &mut Connection, line: &str) -> String {
+    connection.send(&commands(line)).await.expect("it is open");
+    shown(&connection.reply().await.expect("a reply"))
+}
+
 /// Whom these servers name, without repetitions.
 async fn masters(servers: &[(u64, u64)]) -> Vec<String> {
     let mut all = Vec::new();
@@ -57,8 +63,36 @@ async fn all_servers_name_one_master_until_it_fails() {
         cluster.nodes.start(cluster.key(1, 1));
         sleep(Duration::from_secs(4)).await;
         assert_eq!(masters(&ALL).await, ["[10.0.1.2 9000]"]);
-        let mut redis = proxy(2).await;
-        assert_eq!(shown(&ask(&mut redis, WHERE).await), "[10.0.1.2 9000]");
+    })
+    .await;
+}
+
+/// Tools take every port that knows the command for a Sentinel.
+#[simulated::test]
+async fn the_ports_for_data_do_not_pass_for_sentinels() {
+    on(1, |_| async move {
+        for port in PORTS {
+            let redis = Connection::open(&redis_address(port, 1, 1)).await;
+            let mut redis = redis.expect("the port is open");
+            assert_eq!(
+                said(&mut redis, "SENTINEL MASTERS").await,
+                "ERR unknown command 'SENTINEL', with args beginning with: 'MASTERS' "
+            );
+            for line in ["sentinel", "sentinel nothing", "sentinel master"] {
+                assert!(
+                    said(&mut redis, line)
+                        .await
+                        .starts_with("ERR unknown command")
+                );
+            }
+            assert_eq!(said(&mut redis, "command info sentinel").await, "[nil]");
+            for line in ["command list", "command docs", "acl cat slow"] {
+                let all = said(&mut redis, line).await;
+                assert!(all.contains("flushall") && !all.contains("sentinel|"));
+            }
+        }
+        let listed = shown(&ask(&mut open(1, 1).await, "command list").await);
+        assert!(listed.contains("sentinel|masters") && !listed.contains("flushall"));
     })
     .await;
 }
@@ -170,8 +204,7 @@ async fn each_client_gets_the_replies_that_it_reads() {
         for (client, conversation) in CONVERSATIONS {
             let mut sentinel = open(2, 1).await;
             for (line, part) in conversation {
-                sentinel.send(&commands(line)).await.expect("it is open");
-                let said = shown(&sentinel.reply().await.expect("a reply"));
+                let said = said(&mut sentinel, line).await;
                 assert!(
                     said.contains(part) && said.is_empty() == part.is_empty(),
                     "{client}: {line}: {said}"

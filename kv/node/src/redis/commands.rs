@@ -9,11 +9,15 @@ use world::glob;
 /// refused.
 const MAX_NAMES: usize = 512;
 
-/// Answers a subcommand of `COMMAND`. `args` are the words after the subcommand's name.
-pub(super) fn answer(query: Query, args: &[Bytes]) -> Reply {
+/// Answers a subcommand of `COMMAND`. `args` are the words after the subcommand's name. `has`
+/// says which commands the port has.
+pub(super) fn answer(query: Query, args: &[Bytes], has: impl Fn(&Command) -> bool) -> Reply {
+    let all = || COMMANDS.iter().filter(|command| has(command));
+    let find = |name: &Bytes| find(name).filter(|command| has(command));
+    let names = |filter: &dyn Fn(&Command) -> bool| names(|c| has(c) && filter(c));
     match (query, args) {
-        (Query::All, _) | (Query::Info, []) => Reply::Array(COMMANDS.iter().map(info).collect()),
-        (Query::Count, _) => Reply::count(COMMANDS.len()),
+        (Query::All, _) | (Query::Info, []) => Reply::Array(all().map(info).collect()),
+        (Query::Count, _) => Reply::count(all().count()),
         (Query::Info | Query::Docs, names) if names.len() > MAX_NAMES => Reply::error(
             format_args!("more than {MAX_NAMES} names of commands: {}", names.len()),
         ),
@@ -21,15 +25,15 @@ pub(super) fn answer(query: Query, args: &[Bytes]) -> Reply {
             let info = |name: &Bytes| find(name).map_or(Reply::Null, info);
             Reply::Array(names.iter().map(info).collect())
         }
-        (Query::Docs, []) => Reply::Map(COMMANDS.iter().map(docs).collect()),
+        (Query::Docs, []) => Reply::Map(all().map(docs).collect()),
         (Query::Docs, names) => Reply::Map(names.iter().filter_map(find).map(docs).collect()),
-        (Query::List, []) => names(|_| true),
+        (Query::List, []) => names(&|_| true),
         (Query::List, [filter, kind, value]) if filter.eq_ignore_ascii_case(b"filterby") => {
             let named = |category: &str| value.eq_ignore_ascii_case(category.as_bytes());
             match &kind.to_ascii_lowercase()[..] {
-                b"pattern" => names(|c| glob::matches(value, c.name.as_bytes(), true)),
-                b"aclcat" => names(|c| c.categories.split(' ').any(named)),
-                b"module" => names(|c| match c.group {
+                b"pattern" => names(&|c| glob::matches(value, c.name.as_bytes(), true)),
+                b"aclcat" => names(&|c| c.categories.split(' ').any(named)),
+                b"module" => names(&|c| match c.group {
                     "json" => named("ReJSON"),
                     group => group == "search" && named(group),
                 }),
@@ -37,6 +41,9 @@ pub(super) fn answer(query: Query, args: &[Bytes]) -> Reply {
             }
         }
         (Query::List, _) => Reply::error("syntax error"),
+        (Query::GetKeys | Query::GetKeysAndFlags, [name, ..]) if find(name).is_none() => {
+            Reply::error("Invalid command specified")
+        }
         (Query::GetKeys, request) => keys(request, |key, _| key),
         (Query::GetKeysAndFlags, request) => keys(request, |key, flags| {
             Reply::Array(vec![key, Reply::Set(words(flags, ""))])

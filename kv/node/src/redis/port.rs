@@ -16,11 +16,12 @@ use super::topology::Topology;
 use super::tracking::Tracking;
 use super::waits::Waits;
 use crate::server::service::KvService;
+use bytes::Bytes;
 use kv_engine::Cluster;
 use kv_engine::Engine;
 use kv_engine::timeouts::TIMEOUT;
-use kv_redis::MAX_VALUE;
-use kv_redis::table::Command;
+use kv_redis::table::{self, Command};
+use kv_redis::{MAX_VALUE, Reply};
 use kv_thresholds::Threshold;
 use raft::measure;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -92,7 +93,7 @@ impl Shared {
 /// What the connections of a port share.
 pub(super) struct Port {
     pub(super) kind: Kind,
-    /// It is the Sentinel port: a proxy port without commands on keys.
+    /// It is the Sentinel port: a proxy port with `SENTINEL`, and without commands on keys.
     pub(super) is_sentinel: bool,
     /// Its subscribers.
     pub(super) hub: Arc<Hub>,
@@ -178,10 +179,25 @@ impl Port {
 
     /// Whether it knows a command.
     pub(super) fn has(&self, command: &Command) -> bool {
-        !self.is_sentinel
-            || OF_SENTINELS
+        match self.is_sentinel {
+            true => OF_SENTINELS
                 .split(' ')
-                .any(|name| command.name.split('|').next() == Some(name))
+                .any(|name| command.name.split('|').next() == Some(name)),
+            false => !table::is_for_sentinels(command),
+        }
+    }
+
+    /// Like [`table::resolve`], among the commands that this port has.
+    pub(super) fn resolve(&self, request: &[Bytes]) -> Result<&'static Command, Reply> {
+        let command = request.first().and_then(|name| table::find_any_case(name));
+        match command.filter(|command| !self.has(command)) {
+            None => table::resolve(request),
+            Some(command) if self.is_sentinel => Err(Reply::error(format_args!(
+                "unknown command '{}': this is a Sentinel port",
+                command.name
+            ))),
+            Some(_) => Err(table::unknown_command(request)),
+        }
     }
 
     /// Names this port until its server ends. Clients tell servers and restarts apart by it.

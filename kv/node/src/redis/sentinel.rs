@@ -47,7 +47,7 @@ struct CheckResult {
     master: Option<Address>,
     /// Since when that has not answered.
     missed: Option<Instant>,
-    /// The other servers that can be asked.
+    /// The Sentinel ports of the other servers that work.
     others: Vec<Address>,
 }
 
@@ -57,8 +57,8 @@ pub(super) struct Sentinel {
     /// Where clients reach this server's proxy port, if it has one.
     own_proxy: Option<String>,
     sentinel_state: Arc<Mutex<SentinelState>>,
-    /// The subscribers of the other ports, and those of the Sentinel port.
-    hubs: [Arc<Hub>; 2],
+    /// The subscribers of the Sentinel port.
+    hub: Arc<Hub>,
     dismissal: Arc<Dismissal>,
     /// With the last master that subscribers know of. Locked during a check.
     chooser: tokio::sync::Mutex<(Chooser, Option<Address>)>,
@@ -85,7 +85,7 @@ impl Sentinel {
             own_proxy,
             sentinel_state,
             topology,
-            hubs: [hub.clone(), hub.of_events()],
+            hub: hub.of_events(),
             dismissal,
             chooser: Default::default(),
             last_check: Mutex::default(),
@@ -95,7 +95,7 @@ impl Sentinel {
 
     /// The subscribers of the Sentinel port.
     pub(super) fn hub(&self) -> Arc<Hub> {
-        self.hubs[1].clone()
+        self.hub.clone()
     }
 
     fn place(&self) -> (GroupId, NodeId) {
@@ -137,20 +137,9 @@ impl Sentinel {
         {
             self.tell(&old, new);
         }
-        let mut others = Vec::from_iter(
-            all.iter()
-                .filter(|one| one.place != self.place() && works(one, &all)),
-        );
-        // A client would take a proxy port among Sentinel ports for a wrong answer.
-        if others.iter().any(|one| one.sentinel_state.port.is_some()) {
-            others.retain(|one| one.sentinel_state.port.is_some());
-        }
-        let sentinel = |one: &Candidate| {
-            at(
-                one.place,
-                one.sentinel_state.port.as_ref().or(one.proxy.as_ref()),
-            )
-        };
+        let others = (all.iter())
+            .filter(|one| one.place != self.place() && works(one, &all))
+            .filter_map(|one| at(one.place, one.sentinel_state.port.as_ref()));
         let is_unreached = |one: &Candidate| {
             master
                 .as_ref()
@@ -162,11 +151,7 @@ impl Sentinel {
             at: now(),
             master: master.filter(|_| !is_lost),
             missed: chooser.missed,
-            others: others
-                .into_iter()
-                .filter_map(sentinel)
-                .take(PEERS)
-                .collect(),
+            others: others.take(PEERS).collect(),
         });
         lock(&self.last_check).insert(found).clone()
     }
@@ -178,13 +163,9 @@ impl Sentinel {
             "Sentinel clients get another master"
         );
         let (old, new) = (host_and_port(&old.address), host_and_port(&new.address));
-        for (name, hub) in self
-            .names
-            .iter()
-            .flat_map(|name| self.hubs.iter().map(move |hub| (name, hub)))
-        {
+        for name in &self.names {
             let event = format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1);
-            hub.registry().tell_listeners(SWITCH, event.into());
+            self.hub.registry().tell_listeners(SWITCH, event.into());
         }
     }
 
@@ -288,11 +269,7 @@ impl Sentinel {
             let Ok(_only) = sentinel.watching.try_lock() else {
                 return;
             };
-            while sentinel
-                .hubs
-                .iter()
-                .any(|hub| hub.registry().has_listeners(SWITCH))
-            {
+            while sentinel.hub.registry().has_listeners(SWITCH) {
                 let found = sentinel.check().await;
                 sleep(found.missed.map_or(PERIOD, |_| PERIOD / 2)).await;
             }

@@ -150,6 +150,7 @@ pub(in crate::redis) fn categories(args: &[Bytes]) -> Reply {
     };
     let rows =
         table::rows().filter(|row| row.categories.split(' ').any(|category| category == name));
+    let rows = rows.filter(|row| !table::is_for_sentinels(row));
     Reply::Array(rows.map(|row| Reply::bulk(row.name)).collect())
 }
 

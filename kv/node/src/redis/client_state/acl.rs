@@ -63,7 +63,7 @@ impl ClientState {
             _ if rights.user().is_none() => {
                 return Reply::error(format_args!("User '{}' not found", name.escape_debug()));
             }
-            _ if table::named(request).is_none() => {
+            _ if table::named(request).is_none_or(|row| !self.port.has(row)) => {
                 return Reply::error(format_args!(
                     "Command '{}' not found",
                     request[0].escape_ascii()

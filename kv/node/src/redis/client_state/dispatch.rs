@@ -52,15 +52,8 @@ impl ClientState {
             )));
         }
         // The second lookup is needed only for a wrong request, to find out its error.
-        let fitting = named.filter(|command| command.takes(arguments.len()));
-        let command = match fitting.map_or_else(|| table::resolve(arguments), Ok) {
-            // Only the Sentinel port, which answers as Redis Sentinel does, lacks commands.
-            Ok(command) if !self.port.has(command) => {
-                let name = command.name.split('|').next().unwrap_or_default();
-                return self.refuse(Reply::error(format_args!(
-                    "unknown command '{name}': this is a Sentinel port"
-                )));
-            }
+        let fitting = named.filter(|row| row.takes(arguments.len()) && self.port.has(row));
+        let command = match fitting.map_or_else(|| self.port.resolve(arguments), Ok) {
             Ok(command) => command,
             Err(reply) => return self.refuse(reply),
         };

@@ -40,7 +40,7 @@ impl ClientState {
                 Reply::ok()
             }
             Local::Client(subcommand) => self.client_command(subcommand, &request[1..]),
-            Local::Command(query) => commands::answer(query, args),
+            Local::Command(query) => commands::answer(query, args, |row| self.port.has(row)),
             // `None`: `notify-keyspace-events` has not been read from the shards.
             Local::ConfigGet => info::config(
                 &self.port,

@@ -5,12 +5,11 @@
 //!
 //! The hub's *registry* has the filters of all connections. `Hub::change` changes it, and wakes the
 //! task that tells the shards. The *Sentinel port* is an optional port that answers as Redis
-//! Sentinel does. Its events, such as `+switch-master` ([`SWITCH`]), arise in the server itself.
+//! Sentinel does. Its events, such as `+switch-master`, arise in the server itself.
 
 use super::change::Change;
 use super::{ClientState, Completion, Dispatched, Output, Phase};
 use crate::redis::acl;
-use crate::redis::names::SWITCH;
 use crate::redis::port::Port;
 use crate::redis::pubsub::{Announced, Hub, Mailbox};
 use bytes::Bytes;
@@ -152,9 +151,7 @@ impl ClientState {
             return self.now(refusal);
         }
         let is_sentinel = self.port.is_sentinel;
-        let hears_sentinel =
-            is_sentinel || kind == Kind::Channel && names.iter().any(|name| name == SWITCH);
-        let sentinel = hears_sentinel.then(|| self.port.shared.sentinel.clone());
+        let sentinel = is_sentinel.then(|| self.port.shared.sentinel.clone());
         let (context, subscriber) = (self.context(), self.subscriber());
         let (mut new, mut confirmations) = (Vec::new(), Vec::new());
         for name in names {

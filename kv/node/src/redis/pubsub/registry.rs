@@ -424,10 +424,6 @@ impl Registry {
         let (channel, sharded) = (message.channel.clone(), message.sharded);
         let shared_message = SharedMessage::new(&self.account, message, Some(subject));
         for (filter, members) in matching(&self.filters, &channel, sharded) {
-            // Clients of Sentinel would take their passwords to any address that a publisher names.
-            if filter.kind == Kind::Channel && filter.name == crate::redis::names::SWITCH {
-                continue;
-            }
             let delivery = Delivery::new(filter, &shared_message);
             for (mailbox, _) in members.all.iter().filter(|(_, span)| span.contains(&heard)) {
                 mailbox.put(delivery.clone());
@@ -435,14 +431,12 @@ impl Registry {
         }
     }
 
-    /// The filters that get this server's events on a channel. Among the messages of applications,
-    /// patterns do not.
+    /// The filters that get this server's events on a channel.
     fn listeners<'a>(
         &'a self,
         channel: &'a Bytes,
     ) -> impl Iterator<Item = (&'a Filter, &'a Members)> {
-        let all = matching(&self.filters, channel, false);
-        all.filter(|(filter, _)| self.is_local || filter.kind == Kind::Channel)
+        matching(&self.filters, channel, false)
     }
 
     /// Whether any connection gets them.

@@ -51,7 +51,7 @@ fn only_reads() -> Reply {
 }
 
 fn row(request: &[Bytes]) -> Result<&'static Command, Reply> {
-    match table::named(request) {
+    match table::named(request).filter(|row| !table::is_for_sentinels(row)) {
         None => Err(Reply::error("Unknown Redis command called from script")),
         Some(row) if !row.takes(request.len()) => Err(Reply::error(
             "Wrong number of args calling Redis command from script",
@@ -215,7 +215,8 @@ impl kv_script::Host for Host<'_, '_> {
     }
 
     fn permits(&self, request: &[Bytes]) -> Reply {
-        let Ok(row) = table::resolve(request) else {
+        let row = table::resolve(request).ok();
+        let Some(row) = row.filter(|row| !table::is_for_sentinels(row)) else {
             return Reply::error("Invalid command passed to redis.acl_check_cmd()");
         };
         let is_denied = matches!(row.action, Action::Parse(parser)
