@@ -36,7 +36,10 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     temporary::remove_abandoned(&std::env::temp_dir());
-    let shutdown = startup::shutdown(false).map_err(Failure::no)?;
+    if matches!(command, ArchiveCommand::Run(_)) {
+        world::signal::prepare_service();
+    }
+    let shutdown = startup::interruption().map_err(Failure::no)?;
     // The work is dropped, and so its temporary files are removed.
     let message = tokio::select! {
         biased;

@@ -159,7 +159,7 @@ pub(super) async fn export(
             )),
         };
     };
-    let signal = startup::shutdown(false).map_err(Failure::no)?;
+    let signal = startup::interruption().map_err(Failure::no)?;
     let work = async {
         let mut target = Target::create(path).map_err(Stop::Write)?;
         let readable = copy(client, prefix, format, target.file(), &mut seen, true).await?;

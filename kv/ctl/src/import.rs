@@ -44,7 +44,7 @@ pub(super) async fn import(
     args: &Import,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
-    let signal = startup::shutdown(false).map_err(Failure::no)?;
+    let signal = startup::interruption().map_err(Failure::no)?;
     let mut signal = pin!(signal);
     let (prefix, progress) = (bytes(&args.prefix), Meter::new());
     let mut queue = match &args.source.redis {

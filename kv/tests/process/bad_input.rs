@@ -195,7 +195,7 @@ fn a_full_disk_ends_the_server_with_path_and_reason() {
 fn with_small_files(server: &Server) -> Command {
     let plain = server.command();
     let mut limited = bare("sh");
-    limited.args(["-c", "trap '' XFSZ; ulimit -f 8192 && exec \"$0\" \"$@\""]);
+    limited.args(["-c", "ulimit -f 8192 && exec \"$0\" \"$@\""]);
     limited.arg(plain.get_program()).args(plain.get_args());
     limited
 }

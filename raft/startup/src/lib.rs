@@ -24,7 +24,7 @@ pub use log::{LogFormat, init_tracing, set_log_format};
 pub use memory::{memory, tune_allocator};
 pub use security::{TlsFlags, is_loopback, modes, watch_tls};
 pub use site::SiteFlags;
-pub use units::{parse_duration, parse_redis_timeout, parse_size};
+pub use units::{parse_duration, parse_redis_timeout, parse_size, parse_socket_mode};
 
 use bytes::Bytes;
 use raft_api::ReplicaStatus;
@@ -117,6 +117,7 @@ pub fn io_threads() -> usize {
 /// error to standard error. From now on a panic in any task or thread ends the process.
 pub fn run<E: Display>(program: impl Future<Output = Result<(), E>>) -> i32 {
     exit_on_panic();
+    world::signal::prepare();
     let mut builder = if cores() < MULTI_THREAD_CORES {
         tokio::runtime::Builder::new_current_thread()
     } else {
@@ -161,11 +162,18 @@ pub fn fail(error: impl Display) -> i32 {
     1
 }
 
-/// Resolves when the program should end: at SIGTERM or SIGINT and, if `with_stdin`, when standard
-/// input ends. The latter happens when the parent process is gone, however it died.
+/// Resolves when a command should end that has something to clean up first: at SIGTERM, SIGINT or
+/// SIGQUIT, and when its terminal hangs up.
+pub fn interruption() -> Result<impl Future<Output = ()> + Send + 'static, String> {
+    world::signal::termination().map_err(|e| format!("cannot wait for signals: {e}"))
+}
+
+/// Resolves when a service should end: at SIGTERM, SIGINT or SIGQUIT and, if `with_stdin`, when
+/// standard input ends. The latter happens when the parent process is gone, however it died. From
+/// this call on, the process ignores SIGHUP, SIGUSR1 and SIGUSR2.
 pub fn shutdown(with_stdin: bool) -> Result<impl Future<Output = ()> + Send + 'static, String> {
-    let signal =
-        world::signal::termination().map_err(|e| format!("cannot wait for signals: {e}"))?;
+    world::signal::prepare_service();
+    let signal = interruption()?;
     Ok(async move {
         tokio::select! {
             biased;

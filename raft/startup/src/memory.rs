@@ -35,6 +35,6 @@ pub fn tune_allocator(given: Option<u64>) {
     if let (Ok(program), Some(name)) = (std::env::current_exe(), args.next()) {
         let mut again = Command::new(program);
         // It returns only if it fails. The server then runs with the default.
-        let _ = again.arg0(name).args(args).env(PURGE_DELAY, "0").exec();
+        world::signal::exec(again.arg0(name).args(args).env(PURGE_DELAY, "0"));
     }
 }

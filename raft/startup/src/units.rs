@@ -82,6 +82,15 @@ fn quantity(text: &str) -> Option<(f64, String, &str)> {
     ))
 }
 
+/// Parses the permissions of a unix socket, in octal. Without its own permission, a server could
+/// not tell after a crash that the socket is dead.
+pub fn parse_socket_mode(text: &str) -> Result<u32, String> {
+    match u32::from_str_radix(text, 8) {
+        Ok(mode @ 0o600..=0o777) => Ok(mode),
+        _ => Err("expected permissions in octal from 600 to 777, such as 660".to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

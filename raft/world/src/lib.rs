@@ -37,7 +37,7 @@
 //! | [`random`], [`rng`] | unpredictable numbers; a reproducible generator for tests |
 //! | [`observe`](mod@observe) | events, coverage marks, checks and fault sites for the simulation |
 //! | [`codec`] | plain data to bytes and back (postcard) |
-//! | [`memory`], [`files`], [`signal`] | the process's memory, open files, termination signals |
+//! | [`memory`], [`files`], [`signal`] | the process's memory, open files and signals |
 //! | [`process`] | its processor time and its open files, for metrics |
 //! | [`sync`], [`fair_gate`] | locks; waiting first come, first served |
 //! | [`text`] | the text of files that people have saved |

@@ -41,7 +41,7 @@ pub(super) async fn export(
             "an RDB file is binary: expected FILE, or a pipe",
         ));
     }
-    let signal = startup::shutdown(false).map_err(Failure::no)?;
+    let signal = startup::interruption().map_err(Failure::no)?;
     let work = async {
         let mut target = path.map(Target::create).transpose().map_err(unwritable)?;
         let out: &mut (dyn Write + Send) = match &mut target {
