@@ -14,7 +14,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tracing::{debug, info};
 use world::clock::{sleep, timeout};
@@ -41,7 +40,7 @@ const NEEDS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Listener {
-    listener: TcpListener,
+    listener: world::net::Listener,
     /// The tasks of the connections, the oldest first.
     open: VecDeque<JoinHandle<()>>,
 }
@@ -49,17 +48,15 @@ pub(super) struct Listener {
 impl Listener {
     /// The error names the address.
     pub(super) async fn bind(address: &str) -> Result<Listener, String> {
-        let bound = TcpListener::bind(address).await;
-        let listener = bound.map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        let bound = world::net::Listener::bind(address).await;
+        let listener = bound.map_err(|error| error.to_string())?;
         info!(listen = %address, "HTTP port");
         let open = VecDeque::new();
         Ok(Listener { listener, open })
     }
 
-    pub(super) fn local_addr(&self) -> Result<SocketAddr, String> {
-        self.listener
-            .local_addr()
-            .map_err(|error| error.to_string())
+    pub(super) fn local_addr(&self) -> SocketAddr {
+        self.listener.local_addr()
     }
 
     /// Serves until the future is dropped, which closes all connections.

@@ -26,7 +26,7 @@ pub(crate) async fn beside<F: Future<Output = Result<(), Fatal>>>(
     let serving = match address {
         Some(address) => {
             let listener = Listener::bind(&address).await?;
-            subject.listens(listener.local_addr()?);
+            subject.listens(listener.local_addr());
             Some(world::sync::spawn(listener.serve(subject.clone())))
         }
         None => None,

@@ -91,6 +91,7 @@ fn a_port_for_clients_of_redis_as_a_controller_gets_a_hint() {
 #[test]
 fn the_unix_socket_is_the_proxy_port_and_is_taken_over_after_a_crash() {
     use std::io::{Read, Write};
+    use std::os::unix::fs::MetadataExt;
     let _turn = turn();
     let (dir, ports) = (TempDir::new(), Ports::find());
     let path = dir.path().join("redis.sock");
@@ -112,10 +113,14 @@ fn the_unix_socket_is_the_proxy_port_and_is_taken_over_after_a_crash() {
     };
     let mut server = alone(&dir, &flags);
     answers();
+    let mode = || path.metadata().expect("the socket").mode() & 0o777;
+    assert_eq!(mode(), 0o660);
     server.kill();
     assert!(path.exists());
+    server.args.push("--redis-socket-mode=0707".into());
     server.start();
     answers();
+    assert_eq!(mode(), 0o707);
     server.stop();
     assert!(!path.exists());
 }

@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(listen(1, Some("[::1]:7000")), Ok("[::1]:7000".into()));
         assert!(listen(4, None).is_err());
         assert_eq!(listen(5, None), Ok("[::1]:7005".into()));
-        assert_eq!(listen(6, None), Ok("127.0.0.1:7006".into()));
+        assert_eq!(listen(6, None), Ok("localhost:7006".into()));
     }
 
     #[test]

@@ -27,10 +27,9 @@ pub fn names_loopback(address: &str) -> bool {
 
 /// Where a server listens that others reach at `own`.
 pub(crate) fn for_address(own: &str) -> String {
-    match own.parse::<SocketAddr>() {
-        _ if !names_loopback(own) => all_interfaces(own),
-        Ok(_) => own.to_owned(),
-        Err(_) => format!("127.0.0.1:{}", port(own).unwrap_or_default()),
+    match names_loopback(own) {
+        true => own.to_owned(),
+        false => all_interfaces(own),
     }
 }
 
@@ -61,8 +60,17 @@ pub(crate) fn from_this_machine(listen: &str) -> Vec<String> {
         Some(("0.0.0.0", port)) => vec![format!("127.0.0.1:{port}")],
         // Containers often have sockets of IPv6 and no address ::1.
         Some(("[::]", port)) => vec![format!("[::1]:{port}"), format!("127.0.0.1:{port}")],
-        _ => vec![listen.to_string()],
+        _ if names_loopback(listen) => vec![listen.to_string()],
+        _ => own_addresses(listen).unwrap_or_else(|| vec![listen.to_string()]),
     }
+}
+
+/// The addresses of a name that this machine has, if any. The others lead to other servers.
+fn own_addresses(name: &str) -> Option<Vec<String>> {
+    let is_own = |address: &SocketAddr| TcpListener::bind((address.ip(), 0)).is_ok();
+    let own = name.to_socket_addrs().ok()?.filter(is_own);
+    let own = Vec::from_iter(own.map(|address| address.to_string()));
+    (!own.is_empty()).then_some(own)
 }
 
 /// A hint for `0.0.0.0` or `[::]` as an address at which others are to reach a server. That works

@@ -81,7 +81,7 @@ const NEEDLESS: [(&str, &[&str]); 3] = [
 ];
 
 /// Those that are judged together, or by their values.
-const SPECIAL: [&str; 9] = [
+const SPECIAL: [&str; 10] = [
     "bind",
     "databases",
     "loadmodule",
@@ -91,6 +91,7 @@ const SPECIAL: [&str; 9] = [
     "protected-mode",
     "rename-command",
     "tls-port",
+    "unixsocketperm",
 ];
 
 /// Files that one configuration may include.
@@ -125,6 +126,10 @@ fn address(settings: &BTreeMap<String, String>) -> String {
     let is_protected = get("protected-mode", "yes").eq_ignore_ascii_case("yes") && !has_password;
     let is_any = |host: &&str| matches!(*host, "*" | "0.0.0.0" | "::*" | "::");
     let (host, more) = match (far.iter().copied().find(is_any), &far[..]) {
+        (_, []) if near.contains(&"127.0.0.1") && near.contains(&"::1") => (
+            "127.0.0.1",
+            format!(" (localhost:{} includes ::1)", quoted(port)),
+        ),
         (_, []) => (near[0], String::new()),
         _ if is_protected => (
             "127.0.0.1",
@@ -218,6 +223,19 @@ pub(super) fn matches(settings: &BTreeMap<String, String>) -> Vec<Finding> {
             value.map(|value| Weight::Setting.of(name, matching.replace('#', &quoted(value)))),
         );
     }
+    if settings
+        .get("unixsocket")
+        .is_some_and(|path| !path.is_empty())
+    {
+        // Without a mode, the usual umask lets only the owner connect to the socket of a Redis.
+        let mode = settings.get("unixsocketperm");
+        let mode = mode.and_then(|mode| u32::from_str_radix(mode, 8).ok());
+        let flag = format!(
+            "kv --redis-socket-mode {:o}",
+            (mode.unwrap_or(0) & 0o777) | 0o600
+        );
+        all.push(Weight::Setting.of("unixsocketperm", flag));
+    }
     let policy = settings
         .get("maxmemory-policy")
         .filter(|policy| *policy != "noeviction");
@@ -294,6 +312,10 @@ mod tests {
                 "port 0;unixsocket /s",
                 "127.0.0.1:6379. The source has no port",
             ),
+            (
+                "bind ::1 127.0.0.1",
+                "127.0.0.1:6379 (localhost:6379 includes ::1)",
+            ),
             ("port 7", "127.0.0.1:7, since protected"),
             (
                 "bind * -::*;requirepass p",
@@ -315,6 +337,17 @@ mod tests {
                 said.starts_with(&format!("kv --redis-proxy {expected}")),
                 "{said}"
             );
+        }
+    }
+
+    #[test]
+    fn a_socket_keeps_its_permissions() {
+        for (mode, expected) in [(Some("770"), "770"), (Some("0"), "600"), (None, "600")] {
+            let mut settings = BTreeMap::from([("unixsocket".to_owned(), "/s".to_owned())]);
+            settings.extend(mode.map(|mode| ("unixsocketperm".to_owned(), mode.to_owned())));
+            let flag = format!("kv --redis-socket-mode {expected}");
+            assert!(matches(&settings).iter().any(|one| one.text == flag));
+            assert!(others(&settings).is_empty());
         }
     }
 

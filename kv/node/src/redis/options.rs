@@ -11,6 +11,8 @@ pub struct RedisOptions {
     pub proxy: Option<String>,
     /// A unix socket at which the proxy port takes connections too.
     pub socket: Option<std::path::PathBuf>,
+    /// The permissions of that socket; by default 0o660.
+    pub socket_mode: Option<u32>,
     /// Where clients reach the cluster port, when that is not the server's own host and port.
     pub announce: Option<String>,
     /// Where clients reach the proxy port, when that is not the server's own host and port.

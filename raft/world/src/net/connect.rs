@@ -5,21 +5,18 @@ use super::credentials::DENIED;
 use super::frame::{Frame, FrameError, Head, Kind, MARK};
 use super::hello::{Hello, MAX_HELLO, common_protocol};
 use super::link_state::Shared;
+use super::race::first_success;
 use super::stream::Stream;
 use super::tls::{Mode, NotConnected, Tls, explain};
 use super::trust::{self, End, Handshake, Trust, UNPROVED};
 use super::wire::{Wire, WireError};
 use crate::clock::{Duration, sleep, timeout};
 use crate::random::random_u64;
-use std::future::{Future, pending, poll_fn};
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
-use std::task::Poll;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-/// Head start of an address over the next one, unless it fails sooner (RFC 8305).
-const HEAD_START: Duration = Duration::from_millis(250);
 
 /// While only addresses in doubt are tried, calls fail after this time and turn to other servers:
 /// such an address is likely to be dead.
@@ -84,35 +81,10 @@ pub(super) async fn connect(shared: &Shared) -> Result<Connected, Failure> {
 
 /// The first connection to one of the addresses whose hellos succeed.
 async fn race(shared: &Shared, addresses: &[SocketAddr]) -> Result<Connected, Failure> {
-    let mut waiting = addresses.iter().copied();
-    let (mut running, mut failures) = (Vec::new(), Vec::new());
-    loop {
-        running.extend(waiting.next().map(|a| (a, Box::pin(reach(shared, a)))));
-        if running.is_empty() {
-            return Err(summary(failures));
-        }
-        let first = poll_fn(|cx| {
-            let mut all = running.iter_mut().enumerate();
-            let ended = all.find_map(|(at, (_, one))| match one.as_mut().poll(cx) {
-                Poll::Ready(ended) => Some((at, ended)),
-                Poll::Pending => None,
-            });
-            ended.map_or(Poll::Pending, Poll::Ready)
-        });
-        let ended = match waiting.len() {
-            0 => Some(first.await),
-            _ => timeout(HEAD_START, first).await.ok(),
-        };
-        let Some((at, ended)) = ended else { continue };
-        let (address, _) = running.remove(at);
-        match ended {
-            Ok(connected) => {
-                shared.names.connected(&shared.target, address);
-                return Ok(connected);
-            }
-            Err(failure) => failures.push(failure),
-        }
-    }
+    let first = first_success(addresses, |address| reach(shared, address)).await;
+    let (address, connected) = first.map_err(summary)?;
+    shared.names.connected(&shared.target, address);
+    Ok(connected)
 }
 
 /// One failure for all addresses. An answer says more than the lack of one.

@@ -2,9 +2,10 @@
 
 use super::Limits;
 use super::budget::Budget;
+use super::listener::Listener;
 use super::pressure::{Limited, Pressure};
 use super::slots::{Admission, OpenConnections, Slot, Slots};
-use super::socket::{Socket, lengthen_backlog, prepare};
+use super::socket::{Socket, prepare};
 use crate::account::Account;
 use crate::admission::Gate;
 use crate::clock::{Duration, Instant, now, sleep};
@@ -15,7 +16,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, yield_now};
 use tracing::warn;
 
@@ -42,15 +42,6 @@ pub(super) struct Ports {
     warnings: Mutex<Warnings>,
 }
 
-/// Listens on `addr` ("host:port"). The error names the address.
-pub(super) async fn listen(addr: &str) -> io::Result<(TcpListener, SocketAddr)> {
-    let name = |e: io::Error| io::Error::new(e.kind(), format!("cannot listen on {addr}: {e}"));
-    let listener = TcpListener::bind(addr).await.map_err(name)?;
-    lengthen_backlog(&listener).map_err(name)?;
-    let addr = listener.local_addr().map_err(name)?;
-    Ok((listener, addr))
-}
-
 impl Ports {
     pub(super) fn new(limits: Limits) -> Ports {
         let pressure = Pressure::default();
@@ -75,8 +66,7 @@ impl Ports {
     /// dropped.
     pub(super) async fn accept(
         &self,
-        listener: &TcpListener,
-        addr: SocketAddr,
+        listener: &Listener,
         start: impl Fn(Socket, SocketAddr, Slot) -> AbortHandle,
     ) {
         let next = || async {
@@ -88,7 +78,7 @@ impl Ports {
                 }
             }
         };
-        self.admit(next, addr, start).await;
+        self.admit(next, listener.local_addr(), start).await;
     }
 
     /// The same for the connections that `next` accepts.

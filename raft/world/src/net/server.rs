@@ -3,7 +3,8 @@
 use super::credentials::{DENIED, Login, Origin, installed_tls};
 use super::frame::{Frame, FrameError, Head, Kind};
 use super::hello::{Hello, MAX_HELLO, PROTOCOL, common_protocol};
-use super::ports::{Ports, listen};
+use super::listener::Listener;
+use super::ports::Ports;
 use super::pressure::Limited;
 use super::serving::Serving;
 use super::slots::{PeerKind, Slot};
@@ -20,13 +21,11 @@ use bytes::Bytes;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tracing::debug;
 
 /// A server that listens on a port.
 pub struct Server {
-    listener: TcpListener,
-    addr: SocketAddr,
+    listener: Listener,
     ports: Arc<Ports>,
 }
 
@@ -34,10 +33,8 @@ impl Server {
     /// Listens on `addr` ("host:port"). The error names the address.
     pub fn bind(addr: &str, limits: Limits) -> Boxed<'_, io::Result<Server>> {
         Box::pin(async move {
-            let (listener, addr) = listen(addr).await?;
             Ok(Server {
-                listener,
-                addr,
+                listener: Listener::bind(addr).await?,
                 ports: Arc::new(Ports::new(limits)),
             })
         })
@@ -45,7 +42,7 @@ impl Server {
 
     /// The address on which the server listens, with the actual port when port 0 was asked for.
     pub fn local_addr(&self) -> SocketAddr {
-        self.addr
+        self.listener.local_addr()
     }
 
     /// Tells about the connections of all ports.
@@ -71,7 +68,7 @@ impl Server {
                 crate::sync::spawn(connection(stream, peer, state.clone(), slot)).abort_handle()
             };
             let _open = self.ports.open_connections();
-            self.ports.accept(&self.listener, self.addr, start).await;
+            self.ports.accept(&self.listener, start).await;
         })
     }
 }

@@ -34,7 +34,7 @@ const KEEPALIVE_PROBES: u32 = 3;
 
 /// Connections that the kernel completes before they are accepted. Beyond it, a client tries again
 /// after a second. The system may allow fewer (`net.core.somaxconn`).
-const BACKLOG: i32 = 4096;
+pub(super) const BACKLOG: i32 = 4096;
 
 /// Sets the options of a new connection.
 pub fn prepare(stream: TcpStream) -> io::Result<Socket> {

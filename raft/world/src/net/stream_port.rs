@@ -3,7 +3,8 @@
 
 use super::Limits;
 use super::credentials::installed_tls;
-use super::ports::{Ports, listen};
+use super::listener::Listener;
+use super::ports::Ports;
 use super::pressure::{Limited, Pressure};
 use super::slots::{PeerKind, Slot};
 use super::socket::{Socket, close};
@@ -17,14 +18,16 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpListener;
+
+/// The permissions of a unix socket: its owner and its group can connect.
+const SOCKET_MODE: u32 = 0o660;
 
 /// A second port of a [`Server`](super::Server).
 pub struct StreamPort {
-    listener: TcpListener,
-    addr: SocketAddr,
+    listener: Listener,
     #[cfg(not(madsim))]
     unix: Option<super::unix::Listener>,
+    socket_mode: u32,
     threads: Threads,
     ports: Arc<Ports>,
 }
@@ -116,12 +119,11 @@ impl Connection {
 
 impl StreamPort {
     pub(super) async fn bind(addr: &str, ports: Arc<Ports>) -> io::Result<StreamPort> {
-        let (listener, addr) = listen(addr).await?;
         Ok(StreamPort {
-            listener,
-            addr,
+            listener: Listener::bind(addr).await?,
             #[cfg(not(madsim))]
             unix: None,
+            socket_mode: SOCKET_MODE,
             threads: Threads::default(),
             ports,
         })
@@ -129,19 +131,25 @@ impl StreamPort {
 
     /// The address on which the port listens, with the actual port when port 0 was asked for.
     pub fn local_addr(&self) -> SocketAddr {
-        self.addr
+        self.listener.local_addr()
+    }
+
+    /// Sets the permissions that [`listen_at`](Self::listen_at) gives its socket, in place of 660.
+    pub fn set_socket_mode(&mut self, mode: u32) {
+        self.socket_mode = mode;
     }
 
     /// Takes connections at a unix socket too. Their peer is 127.0.0.1:0.
     #[cfg(not(madsim))]
     pub fn listen_at(&mut self, path: &Path) -> io::Result<()> {
-        self.unix = Some(super::unix::Listener::bind(path)?);
+        self.unix = Some(super::unix::Listener::bind(path, self.socket_mode)?);
         Ok(())
     }
 
     /// The simulation has no unix sockets.
     #[cfg(madsim)]
     pub fn listen_at(&mut self, _: &Path) -> io::Result<()> {
+        let _ = self.socket_mode;
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -182,7 +190,7 @@ impl StreamPort {
             })
         };
         let queue = &ports.gate.run_queue;
-        let tcp = ports.accept(&self.listener, self.addr, |socket, peer, slot| {
+        let tcp = ports.accept(&self.listener, |socket, peer, slot| {
             self.threads.serve(socket, queue, |socket| {
                 start(Arrived::Tcp(socket), peer, slot)
             })
@@ -194,7 +202,7 @@ impl StreamPort {
             let start = |socket, peer, slot| {
                 crate::sync::spawn(queue.run(start(socket, peer, slot))).abort_handle()
             };
-            tokio::join!(tcp, ports.admit(next, self.addr, start));
+            tokio::join!(tcp, ports.admit(next, self.local_addr(), start));
             return;
         }
         tcp.await;

@@ -1,7 +1,12 @@
 //! A unix socket that takes connections. The simulation has none.
 
+use super::socket::BACKLOG;
+use rustix::fs::{Mode, fchmod};
+use socket2::{Domain, SockAddr, Socket, Type};
+use std::fs::{Permissions, set_permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileTypeExt;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -12,8 +17,9 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Replaces a socket that a killed process has left, and no other file.
-    pub(super) fn bind(path: &Path) -> io::Result<Listener> {
+    /// Replaces a socket that a killed process has left, and no other file. The socket gets the
+    /// permissions `mode` whatever the umask, and takes no connection before it has them.
+    pub(super) fn bind(path: &Path, mode: u32) -> io::Result<Listener> {
         let is_socket = path
             .symlink_metadata()
             .is_ok_and(|file| file.file_type().is_socket());
@@ -24,8 +30,15 @@ impl Listener {
         if is_socket && is_dead() {
             std::fs::remove_file(path)?;
         }
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        // Linux gives the new file the permissions of the socket. Other systems refuse this call.
+        let _ = fchmod(&socket, Mode::RUSR | Mode::WUSR);
+        socket.bind(&SockAddr::unix(path)?)?;
+        set_permissions(path, Permissions::from_mode(mode))?;
+        socket.listen(BACKLOG)?;
+        socket.set_nonblocking(true)?;
         Ok(Listener {
-            listener: UnixListener::bind(path)?,
+            listener: UnixListener::from_std(OwnedFd::from(socket).into())?,
             path: path.to_owned(),
         })
     }

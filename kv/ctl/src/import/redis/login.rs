@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use world::Boxed;
 
@@ -76,7 +76,7 @@ impl Dial for Login {
             if address.starts_with('/') {
                 return Ok(Box::new(UnixStream::connect(address).await?) as Box<dyn Stream>);
             }
-            let socket = world::net::socket::prepare(TcpStream::connect(address).await?)?;
+            let socket = world::net::socket::prepare(world::net::connect_tcp(address).await?)?;
             let Some(tls) = &self.tls else {
                 return Ok(Box::new(socket) as _);
             };
