@@ -1,6 +1,7 @@
 //! `certs`: a private authority in a directory, and the certificates that it signs.
 
 mod authority;
+mod chain;
 
 pub use authority::{Authority, Holder, Validity, write_secret};
 
@@ -137,8 +138,8 @@ pub fn run(command: &CertsCommand, io: &mut Io<'_>) -> Result<(), Failure> {
             days,
             if_absent,
         } => (place, init(&place.dir, *days, *if_absent)),
-        CertsCommand::Issue(flags) => (&flags.place, issue(flags)),
-        CertsCommand::Renew { names, place, days } => (place, renew(&place.dir, names, *days)),
+        CertsCommand::Issue(flags) => (&flags.place, issue(flags, io)),
+        CertsCommand::Renew { names, place, days } => (place, renew(&place.dir, names, *days, io)),
     };
     let written: Vec<String> = (written.map_err(Failure::no)?.iter())
         .map(|file| place.dir.join(file).display().to_string())
@@ -159,7 +160,7 @@ fn init(dir: &Path, days: u32, if_absent: bool) -> Result<Vec<String>, String> {
     Ok(vec!["ca.crt".into(), "ca.key".into()])
 }
 
-fn issue(flags: &Issue) -> Result<Vec<String>, String> {
+fn issue(flags: &Issue, io: &mut Io<'_>) -> Result<Vec<String>, String> {
     let (authority, name) = (Authority::open(&flags.place.dir)?, &flags.name);
     if authority.names()?.contains(name) {
         return match flags.if_absent {
@@ -171,16 +172,29 @@ fn issue(flags: &Issue) -> Result<Vec<String>, String> {
         };
     }
     let holder = Holder::server(flags.group, &flags.address, &flags.host);
-    authority.issue(name, &holder, Validity::days(flags.days))?;
+    authority.issue(name, &holder, validity(&authority, flags.days, io))?;
     Ok(vec![format!("{name}.crt"), format!("{name}.key")])
 }
 
-fn renew(dir: &Path, names: &[String], days: u32) -> Result<Vec<String>, String> {
+/// The validity for `days` from now. Warns if the authority ends sooner.
+fn validity(authority: &Authority, days: u32, io: &mut Io<'_>) -> Validity {
+    let left = (authority.ends() - world::clock::unix_ms() / 1000).max(0) / 86_400;
+    // An authority that was just made for as many days has a little less than that left.
+    if left + 1 < i64::from(days) {
+        io.note(format_args!(
+            "warning: the authority ends after {}, and its certificates end with it",
+            super::table::count(left as usize, "day")
+        ));
+    }
+    Validity::days(days)
+}
+
+fn renew(dir: &Path, names: &[String], days: u32, io: &mut Io<'_>) -> Result<Vec<String>, String> {
     let authority = Authority::open(dir)?;
     let names = match names {
         [] => authority.names()?,
         names => names.to_vec(),
     };
-    authority.renew(&names, Validity::days(days))?;
+    authority.renew(&names, validity(&authority, days, io))?;
     Ok(names.iter().map(|name| format!("{name}.crt")).collect())
 }

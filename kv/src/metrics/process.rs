@@ -16,11 +16,13 @@ pub(super) fn add(sheet: &mut Sheet, subject: &Subject) {
             .counter("process_cpu_seconds", "Processor time.")
             .seconds(&[], user + system);
     }
-    if let Some(certificate) = installed_tls().and_then(|tls| tls.certificate()) {
+    if let Some(tls) = installed_tls()
+        && let Some(chain_ends) = tls.chain_ends()
+    {
         let name = "holdfast_tls_certificate_end_timestamp_seconds";
         sheet
-            .gauge(name, "When its certificate ends, since 1970.")
-            .whole(&[], certificate.ends());
+            .gauge(name, "When its chain of certificates ends, since 1970.")
+            .whole(&[], chain_ends.min(tls.authority_ends()));
     }
     let known = [
         (

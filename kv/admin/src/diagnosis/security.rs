@@ -115,7 +115,8 @@ fn certificates(survey: &Survey) -> Option<Finding> {
         ends(left)
     );
     let remedy = "Renew it, and put the new files in place of the old ones; servers read them \
-                  without a restart. --dir names the authority's directory, which is certs/ in \
+                  without a restart. If the file has a chain, an intermediate certificate may be \
+                  the one that ends. --dir names the authority's directory, which is certs/ in \
                   the data of `kvctl up`:";
     let finding = Finding::new(Check::Certificate, &problem, (remedy, "kvctl certs renew"));
     Some(finding.about(servers).critical_if(left < CRITICAL_MS))

@@ -1,5 +1,6 @@
 //! The files of a private authority: `ca.crt`, `ca.key`, and `NAME.crt`, `NAME.key` per holder.
 
+use super::chain::Chain;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType,
@@ -49,6 +50,7 @@ pub struct Holder {
 pub struct Authority {
     dir: PathBuf,
     issuer: Issuer<'static, KeyPair>,
+    chain: Chain,
 }
 
 impl Authority {
@@ -87,10 +89,17 @@ impl Authority {
             ));
         }
         let (path, key) = (dir.join("ca.crt"), key(&dir.join("ca.key"))?);
+        let chain = Chain::of(&text(&path)?, &key).map_err(at(&path))?;
         Ok(Authority {
             dir: dir.to_owned(),
-            issuer: Issuer::from_ca_cert_pem(&text(&path)?, key).map_err(at(&path))?,
+            issuer: Issuer::from_ca_cert_pem(&chain.own, key).map_err(at(&path))?,
+            chain,
         })
+    }
+
+    /// When its certificate ends, or before it one above it, in seconds since 1970.
+    pub fn ends(&self) -> i64 {
+        self.chain.ends
     }
 
     /// The names of the certificates in the directory, in order.
@@ -143,7 +152,7 @@ impl Authority {
         validity: Validity,
     ) -> Result<String, String> {
         let signed = params(name, holder, validity).and_then(|p| p.signed_by(key, &self.issuer));
-        Ok(signed.map_err(at(&self.file(name, "crt")))?.pem())
+        Ok(signed.map_err(at(&self.file(name, "crt")))?.pem() + &self.chain.intermediates)
     }
 
     fn file(&self, name: &str, kind: &str) -> PathBuf {

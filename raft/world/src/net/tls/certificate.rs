@@ -175,10 +175,17 @@ pub(super) fn fault(why: &CertificateError) -> String {
     use CertificateError::*;
     match why {
         Expired | ExpiredContext { .. } => {
-            format!("has expired: `{RENEW_COMMAND}` makes a new one")
+            format!(
+                "has expired: `{RENEW_COMMAND}` makes a new one. In a chain, an \
+                 intermediate certificate may be the one that has expired"
+            )
         }
         NotValidYet | NotValidYetContext { .. } => "is not valid yet: compare the clocks".into(),
-        UnknownIssuer | BadSignature => "is of another authority than those in --tls-ca".into(),
+        UnknownIssuer | BadSignature => {
+            "is of another authority than those in --tls-ca, or its file lacks an intermediate \
+             certificate"
+                .into()
+        }
         NotValidForNameContext { expected, .. } => {
             format!("does not name the host {}", expected.to_str())
         }

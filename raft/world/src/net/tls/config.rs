@@ -1,6 +1,7 @@
 //! Turns the files of one end into the settings of rustls.
 
 use super::certificate::{Certificate, fault, server_name};
+use super::expiry::Expiry;
 use super::{Files, Mode};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -76,7 +77,7 @@ pub(super) struct Loaded {
     /// `None` without a certificate of its own.
     pub(super) server: Option<Arc<ServerConfig>>,
     pub(super) own: Option<Certificate>,
-    pub(super) authority_ends: i64,
+    pub(super) expiry: Expiry,
     chain: Vec<CertificateDer<'static>>,
     of_servers: Arc<WebPkiServerVerifier>,
     of_clients: Arc<dyn ClientCertVerifier>,
@@ -85,11 +86,11 @@ pub(super) struct Loaded {
 impl Loaded {
     pub(super) fn new(files: &Files, texts: Texts, mode: Mode) -> Result<Loaded, String> {
         let (provider, ca) = (provider(), &files.authority);
-        let (mut roots, mut authority_ends) = (RootCertStore::empty(), 0);
-        for root in certificates(ca, &texts.authority)? {
-            let ends = Certificate::from_der(&root).map_err(at(ca))?.ends();
-            authority_ends = authority_ends.max(ends);
-            roots.add(root).map_err(at(ca))?;
+        let authorities = certificates(ca, &texts.authority)?;
+        let mut roots = RootCertStore::empty();
+        for root in &authorities {
+            Certificate::from_der(root).map_err(at(ca))?;
+            roots.add(root.clone()).map_err(at(ca))?;
         }
         let roots = Arc::new(roots);
         let of_servers =
@@ -114,16 +115,17 @@ impl Loaded {
                     at(key_path)("expected a private key in PEM format, without a passphrase")
                 })?;
                 let unfit = |error| match error {
-                    rustls::Error::InconsistentKeys(_) => {
-                        at(key_path)(format!("this is not the key of {}", path.display()))
-                    }
+                    rustls::Error::InconsistentKeys(_) => at(key_path)(format!(
+                        "this is not the key of {}, which must begin with the key's certificate",
+                        path.display()
+                    )),
                     rustls::Error::InvalidCertificate(why) => at(path)(format!(
                         "expected a certificate of X.509 version 3, with extensions: {why}"
                     )),
                     error => at(key_path)(error.to_string()),
                 };
                 let client = client.with_client_auth_cert(chain.clone(), key.clone_key());
-                let server = ServerConfig::builder_with_provider(provider);
+                let server = ServerConfig::builder_with_provider(provider.clone());
                 let server = server.with_safe_default_protocol_versions();
                 let server = server.map_err(at(ca))?;
                 let server = server.with_client_cert_verifier(of_clients.clone());
@@ -141,7 +143,7 @@ impl Loaded {
             client: Arc::new(client),
             server,
             own,
-            authority_ends,
+            expiry: Expiry::of(&chain, &authorities, &provider),
             chain,
             of_servers,
             of_clients,

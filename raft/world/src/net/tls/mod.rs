@@ -6,6 +6,7 @@
 
 pub(super) mod certificate;
 mod config;
+mod expiry;
 mod handshake;
 
 pub use certificate::{Certificate, RENEW_COMMAND, group_uri, port_uri};
@@ -103,9 +104,16 @@ impl Tls {
         self.loaded().own.clone()
     }
 
-    /// When the last of the trusted authorities expires, in seconds since 1970.
+    /// When this end's certificate expires, or before it an intermediate certificate on which it
+    /// depends, in seconds since 1970.
+    pub fn chain_ends(&self) -> Option<i64> {
+        self.loaded().expiry.chain
+    }
+
+    /// When the trusted authority expires on which this end's certificate depends, in seconds since
+    /// 1970. If there is no such authority, when the last of the trusted ones does.
     pub fn authority_ends(&self) -> i64 {
-        self.loaded().authority_ends
+        self.loaded().expiry.authority
     }
 
     fn loaded(&self) -> Arc<Loaded> {
