@@ -58,6 +58,8 @@ pub enum Request {
     Indexes,
     /// Asks for its [`Overload`].
     Overload,
+    /// Asks whether it was removed from its group.
+    Removal,
 }
 
 /// The answer to a [`Request`].
@@ -88,6 +90,18 @@ pub enum Response {
     Indexes(Indexes),
     /// To Overload.
     Overload(Overload),
+    /// To Removal: true once it has heard that its removal is committed. A spare says false.
+    Removal(bool),
+}
+
+/// Asks a server whether it has heard that its removal from its group is committed. `None`: it does
+/// not answer, refuses the caller, or is of a release that does not know the question.
+pub async fn ask_removal(link: &Link, deadline: Duration) -> Option<bool> {
+    let reply = link.call(CHANNEL, Request::Removal.to_bytes(), deadline);
+    match Response::from_bytes(&reply.await.ok()?)? {
+        Response::Removal(is_removed) => Some(is_removed),
+        _ => None,
+    }
 }
 
 /// What a group has of the indexes for searches. Several names may have one id.
@@ -199,7 +213,7 @@ pub struct Report {
 pub struct Tls {
     /// Whether it refuses plain text.
     pub required: bool,
-    /// When its certificate ends.
+    /// When its certificate ends, or before it an intermediate one.
     pub certificate_ends: i64,
     /// When the certificate of its authority ends.
     pub authority_ends: i64,

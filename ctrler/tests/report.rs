@@ -69,6 +69,12 @@ fn golden_bytes() {
 }
 
 #[test]
+fn golden_bytes_of_removal() {
+    assert_eq!(Request::Removal.to_bytes(), [0, 11][..]);
+    assert_eq!(Response::Removal(true).to_bytes(), [0, 12, 1][..]);
+}
+
+#[test]
 fn golden_bytes_of_overload() {
     assert_eq!(Request::Overload.to_bytes(), [0, 10][..]);
     let overload = Overload {

@@ -88,6 +88,7 @@ impl<M: Machine> Reporter<M> {
             Some(Request::Archive) => Response::Archive(None),
             Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica))),
             Some(Request::Overload) => Response::Overload(lock(&self.meter).read(now())),
+            Some(Request::Removal) => Response::Removal(self.replica.successors().is_some()),
             Some(Request::Health) => Response::Health(Box::new(self.replica.health())),
             Some(
                 Request::Hottest | Request::Largest(..) | Request::Families | Request::Indexes,
@@ -135,7 +136,7 @@ fn tls() -> Option<Tls> {
     let tls = installed_tls()?;
     Some(Tls {
         required: tls.mode() != Mode::Prefer,
-        certificate_ends: tls.certificate()?.ends().saturating_mul(1000),
+        certificate_ends: tls.chain_ends()?.saturating_mul(1000),
         authority_ends: tls.authority_ends().saturating_mul(1000),
     })
 }

@@ -17,6 +17,7 @@ mod moves;
 mod one_group;
 mod power;
 mod quota;
+mod removals;
 mod rounds;
 mod scale;
 mod sick;

@@ -163,6 +163,7 @@ async fn announce_to(shared: Arc<Shared>, node: NodeId, link: Link) {
             failures = 0;
         }
         failures += 1;
+        shared.members.heard_refusal(&why);
         change::admit(&shared, node).await;
         if refused && failures > QUIET_FAILURES {
             if warnings.is_due(now()) {

@@ -75,6 +75,14 @@ pub(crate) struct Roster {
 /// The voters of a group that has removed this member, and an index at which they were in force.
 type Successors = (Index, BTreeMap<NodeId, String>);
 
+/// How the refusal of a member whose removal is committed begins. The index of an entry follows.
+fn removed_by_entry(group: u64, node: NodeId) -> String {
+    format!(
+        "node {node} can be stopped, and its directory deleted; it was removed from group {group} \
+         by entry "
+    )
+}
+
 impl Roster {
     pub(crate) fn new(options: Arc<Options>, identity: Arc<IdentityFile>, core: &Core) -> Roster {
         let own_address = options.peers.get(&identity.read().id()).cloned();
@@ -128,6 +136,25 @@ impl Roster {
         if is_later && !members.contains(&node) {
             self.note_successors(index, voters);
             self.log_removal(was_removed);
+        }
+    }
+
+    /// Takes in why a peer refuses this member. A learner may have too little of the log to know
+    /// its cluster or its own admission, and so cannot conclude its removal from a list of members.
+    pub(super) fn heard_refusal(&self, why: &str) {
+        let node = self.options.node;
+        let has_vote = {
+            let membership = &lock(&self.known).membership;
+            membership.voters.contains_key(&node) || membership.outgoing.contains_key(&node)
+        };
+        let said = why.split_once(&removed_by_entry(self.options.group, node));
+        let digits = said.and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
+        if let Some(index) = digits.and_then(|digits| digits.parse().ok())
+            && !has_vote
+            && !self.is_removed()
+        {
+            self.note_successors(index, self.voters());
+            self.log_removal(false);
         }
     }
 
@@ -357,11 +384,7 @@ impl Roster {
         let group = self.options.group;
         let first_disk = self.identity.read().initial.get(&peer.node).copied();
         if first_disk.is_none_or(|disk| disk == peer.disk) {
-            return format!(
-                "node {} can be stopped, and its directory deleted; it was removed from group {group} \
-                 by entry {}",
-                peer.node, known.index
-            );
+            return format!("{}{}", removed_by_entry(group, peer.node), known.index);
         }
         // The operator may have spelled the address in another way than the server's flags do.
         let said = self.identity.read().later.addresses.clone();

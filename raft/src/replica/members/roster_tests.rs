@@ -69,3 +69,16 @@ fn others_can_say_that_the_removal_at_the_end_of_the_log_is_committed() {
     roster.heard_of(0, 10, &[1, 2].into(), BTreeMap::new());
     assert!(roster.is_removed());
 }
+
+#[test]
+fn a_learner_whose_log_lacks_its_admission_believes_a_peer_that_calls_it_removed() {
+    let roster = third_member();
+    let mut before = log_names(&[1, 2], 0, true);
+    before.membership.next = 0;
+    roster.publish(before);
+    roster.heard_of(0, 12, &[1, 2].into(), BTreeMap::new());
+    roster.heard_refusal(&format!("refused: {}12", removed_by_entry(1, 13)));
+    assert!(!roster.is_removed());
+    roster.heard_refusal(&format!("refused: {}12", removed_by_entry(1, 3)));
+    assert_eq!(roster.successors().map(|(index, _)| index), Some(12));
+}
