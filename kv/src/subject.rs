@@ -1,17 +1,19 @@
 //! The server that an HTTP port tells about.
 
+use crate::neighbours::Neighbours;
 use crate::page::{Page, Start};
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler::machine::Controller;
 use ctrler::server::Watch;
 use kv_machine::KvMachine;
+use raft::Replica;
 use raft::identity::SPARE;
 use raft::measure::Counter;
 use raft::replica::Options;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Where the server shows itself while its replica runs.
 pub(crate) enum Seen {
@@ -30,6 +32,9 @@ pub(crate) struct Subject {
     ctrlers: Vec<String>,
     /// The members of its group that its flags name.
     peers: Vec<String>,
+    /// The controller on the machine of a member, by `--beside`.
+    pub(crate) beside: Option<String>,
+    neighbours: OnceLock<Neighbours>,
     page: Page,
     /// Free bytes below which its disk is short, and below which it is nearly full.
     pub(crate) reserves: (u64, u64),
@@ -41,13 +46,20 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    pub(crate) fn new(seen: Seen, options: &Options, ctrlers: Vec<String>) -> Arc<Subject> {
+    pub(crate) fn new(
+        seen: Seen,
+        options: &Options,
+        ctrlers: Vec<String>,
+        beside: Option<String>,
+    ) -> Arc<Subject> {
         Arc::new(Subject {
             seen,
             group: options.group,
             node: options.node,
             ctrlers,
             peers: options.peers.values().cloned().collect(),
+            beside,
+            neighbours: OnceLock::new(),
             page: Page::default(),
             reserves: (options.log.reserve_bytes, options.store.reserve_bytes),
             started_ms: world::clock::unix_ms(),
@@ -60,6 +72,16 @@ impl Subject {
     pub(crate) fn has_name(&self, host: &str) -> bool {
         let mut hosts = self.peers.iter().filter_map(|peer| peer.rsplit_once(':'));
         hosts.any(|(own, _)| own.eq_ignore_ascii_case(host))
+    }
+
+    /// The servers that `/readyz` asks for the member with this replica.
+    pub(crate) fn neighbours(&self, replica: &Replica<KvMachine>) -> &Neighbours {
+        self.neighbours.get_or_init(|| {
+            // All controllers that the flags name may have been replaced since.
+            let mut ctrlers = replica.identity().later.controllers;
+            ctrlers.extend(self.ctrlers.iter().cloned());
+            Neighbours::new(ctrlers, self.beside.as_deref())
+        })
     }
 
     /// Tells the server where its HTTP port is.
@@ -76,21 +98,21 @@ impl Subject {
             Seen::Member(watch) => watch.get().map(|server| server.replica.setup().0.group),
             Seen::Controller(watch) => watch.get().map(|_| 0),
         };
-        running.or(Some(self.group).filter(|group| *group != SPARE))
+        Some(running.unwrap_or(self.group)).filter(|group| *group != SPARE)
     }
 
     /// The data of the page.
     pub(crate) async fn page_data(&self, rights: &Rights) -> Option<Bytes> {
-        self.page.data(self.start()?, rights).await
+        self.page.data(self.start(), rights).await
     }
 
     /// The hottest and the largest keys that a viewer may see.
     pub(crate) async fn page_keys(&self, rights: &Rights) -> Option<Bytes> {
-        self.page.keys(self.start()?, rights).await
+        self.page.keys(self.start(), rights).await
     }
 
     /// All that the flags name may have been replaced since.
-    fn start(&self) -> Option<Start> {
+    fn start(&self) -> Start {
         let (mut ctrlers, mut peers) = (self.ctrlers.clone(), self.peers.clone());
         match &self.seen {
             Seen::Member(watch) => {
@@ -106,8 +128,8 @@ impl Subject {
         }
         ctrlers.sort();
         ctrlers.dedup();
-        let own = (self.group()?, peers);
-        Some(Start { ctrlers, own })
+        let own = self.group().map(|group| (group, peers));
+        Start { ctrlers, own }
     }
 
     /// The server was told to stop.

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use world::Boxed;
 use world::clock::{now, sleep};
 use world::codec::encode;
-use world::disk::Disk;
+use world::disk::{DirLock, Disk};
 use world::log_backoff::LogBackoff;
 use world::net::{BoxFuture, Hello, Server, Service};
 use world::sync::lock;
@@ -52,41 +52,91 @@ pub struct Spare<'a> {
     pub disk: &'a Disk,
 }
 
+/// The directory of a spare that has no group yet. It is locked until this is dropped.
+pub struct Unassigned {
+    own: Identity,
+    address: String,
+    waiting: Arc<Waiting>,
+    _lock: DirLock,
+}
+
+impl Unassigned {
+    /// What answers on the spare's own port.
+    pub fn service(&self) -> Arc<dyn Service> {
+        self.waiting.clone()
+    }
+
+    /// The addresses of the controllers when they last answered, unless the flags name them all.
+    pub fn controllers(&self) -> &[String] {
+        &self.own.later.controllers
+    }
+}
+
+/// Puts the group and the number of a directory into the options of its replica.
+fn assign(options: &mut Options, own: &Identity, address: String) {
+    (options.group, options.node) = (own.group, own.id());
+    options.peers = [(own.id(), address)].into();
+}
+
 impl<'a> Spare<'a> {
     /// If the options have the group [`SPARE`], waits until the directory has a real one, and puts
-    /// that into them.
+    /// that into them. A server that has more to do meanwhile takes these steps itself.
     pub fn wait(self, options: &'a mut Options) -> Boxed<'a, Result<(), Fatal>> {
         Box::pin(async move {
-            let own = options.peers.get(&0).filter(|_| options.group == SPARE);
-            let Some(address) = own.cloned() else {
+            if !self.must_wait(options).await {
                 return Ok(());
-            };
-            let disk = self.disk.clone();
-            let own = match self.disk.job(move || identity::read(&disk)).await {
-                Ok(own) if own.group != SPARE => own,
-                _ => self.serve(options, &address).await?,
-            };
-            (options.group, options.node) = (own.group, own.id());
-            options.peers = [(own.id(), address)].into();
-            Ok(())
+            }
+            let server = Server::bind(self.listen, options.limits.clone()).await;
+            let server = server.map_err(|error| Fatal::Other(error.to_string()))?;
+            let unassigned = self.open(options, &server).await?;
+            let serving = server.serve(unassigned.service());
+            tokio::select! {
+                biased;
+                assigned = self.offer(&unassigned, options) => assigned,
+                () = serving => Err(Fatal::Other("the port was closed".into())),
+            }
         })
     }
 
-    async fn serve(&self, options: &Options, address: &str) -> Result<Identity, Fatal> {
-        let server = Server::bind(self.listen, options.limits.clone()).await;
-        let server = server.map_err(|error| Fatal::Other(error.to_string()))?;
+    /// Whether both the options and the directory are those of a spare without a group. If the
+    /// directory has got one, puts that into the options.
+    pub async fn must_wait(&self, options: &mut Options) -> bool {
+        let own = options.peers.get(&0).filter(|_| options.group == SPARE);
+        let Some(address) = own.cloned() else {
+            return false;
+        };
+        let disk = self.disk.clone();
+        match self.disk.job(move || identity::read(&disk)).await {
+            Ok(own) if own.group != SPARE => assign(options, &own, address),
+            _ => return true,
+        }
+        false
+    }
+
+    /// Opens the directory of a spare that [must wait](Spare::must_wait), and has bound its ports.
+    pub async fn open(&self, options: &Options, server: &Server) -> Result<Unassigned, Fatal> {
+        let address = options.peers.get(&0).cloned().unwrap_or_default();
         let disk = self.disk.clone();
         let opened = self.disk.job(move || identity::open(&disk, SPARE, 0));
         let (own, _lock) = opened.await?;
         info!(listen = %server.local_addr(), "spare started");
-        let sight = Sight::of_spare(options, None, own.disk, address, self.is_controller);
+        let sight = Sight::of_spare(options, None, own.disk, &address, self.is_controller);
         let waiting = Arc::new(Waiting(Mutex::new(sight)));
         self.measure(options, &waiting).await;
-        tokio::select! {
-            biased;
-            assigned = self.ask(own, options, &waiting) => assigned,
-            () = server.serve(waiting.clone()) => Err(Fatal::Other("the port was closed".into())),
-        }
+        Ok(Unassigned {
+            own,
+            address,
+            waiting,
+            _lock,
+        })
+    }
+
+    /// Offers the spare to the controllers until they give it a group, which it puts into the
+    /// directory and then into the options.
+    pub async fn offer(&self, spare: &Unassigned, options: &mut Options) -> Result<(), Fatal> {
+        let own = self.ask(spare.own.clone(), options, &spare.waiting).await?;
+        assign(options, &own, spare.address.clone());
+        Ok(())
     }
 
     /// An operator may enlarge its disk, and other programs may fill it. One that fails fits no
@@ -170,6 +220,9 @@ impl Service for Waiting {
             (report::CHANNEL, Some(report::Request::Health)) => {
                 let health = lock(&self.0).health.clone().unwrap_or_default();
                 report::Response::Health(Box::new(health)).to_bytes()
+            }
+            (report::CHANNEL, Some(report::Request::Removal)) => {
+                report::Response::Removal(false).to_bytes()
             }
             // Controllers and members have the same bytes for it.
             _ => encode(&api::Response::Malformed("a spare without a group".into())),

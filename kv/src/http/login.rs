@@ -27,7 +27,8 @@ pub(super) async fn admit(
 }
 
 pub(super) fn refusal(subject: &Subject, denied: &Denied) -> Response {
-    if subject.group().is_none() {
+    // A spare of the controllers never learns the users.
+    if matches!(subject.seen, Seen::Controller(_)) && subject.group().is_none() {
         let text = "the server is a spare: any member of a group has this page\n";
         return respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, text);
     }

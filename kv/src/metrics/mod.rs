@@ -14,17 +14,20 @@ pub(crate) use sheet::Format;
 use crate::subject::{Seen, Subject};
 use ctrler::server::Watched;
 use raft::Machine;
+use raft::identity::SPARE;
 use raft::measure::Port;
 use sheet::Sheet;
 use std::sync::Arc;
 
 /// The text of all metrics. While the server opens its directory, only those of the process.
+/// A waiting spare has none of a replica or of shards.
 pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
     let mut sheet = Sheet::default();
     let node = match &subject.seen {
         Seen::Member(watch) => {
             let server = watch.get();
-            let applied = match &server {
+            let member = server.as_ref().filter(|server| has_group(server));
+            let applied = match member {
                 Some(server) => shards::applied(&server.replica).await,
                 None => None,
             };
@@ -39,8 +42,10 @@ pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
                 server.as_ref(),
                 is_full,
             );
-            if let Some(server) = server {
+            if let Some(server) = &server {
                 overload::add(&mut sheet, &server.usage);
+            }
+            if let Some(server) = member {
                 shards::add(&mut sheet, &server.replica, applied);
             }
             node
@@ -61,6 +66,11 @@ pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
         }
     };
     sheet.into_text(subject.group(), node, format)
+}
+
+/// Whether the server is no waiting spare.
+fn has_group<M: Machine>(server: &Watched<M>) -> bool {
+    server.replica.setup().0.group != SPARE
 }
 
 /// Adds what both programs have, and returns the server's number. `is_full`: the quota refuses
@@ -84,7 +94,9 @@ fn common<M: Machine>(
     let Some(server) = server else {
         return subject.node;
     };
-    replica::add(sheet, subject, &server.replica, is_full);
+    if has_group(server) {
+        replica::add(sheet, subject, &server.replica, is_full);
+    }
     requests::add(sheet, server.replica.measures(), ports);
     requests::connections(sheet, &server.usage);
     requests::limits(sheet, subject, server.replica.measures(), &server.usage);

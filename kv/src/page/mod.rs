@@ -97,8 +97,8 @@ pub(crate) struct Start {
     /// The addresses of the controllers.
     pub(crate) ctrlers: Vec<String>,
     /// The server's own group and the addresses of its members, which are shown even if no
-    /// controller answers.
-    pub(crate) own: (GroupId, Vec<String>),
+    /// controller answers. A spare has none.
+    pub(crate) own: Option<(GroupId, Vec<String>)>,
 }
 
 impl Page {
@@ -147,8 +147,11 @@ impl State {
         self.surveyor.take_if(|(before, _)| *before != start);
         let (_, surveyor) = self.surveyor.get_or_insert_with(|| {
             let Start { ctrlers, own } = start.clone();
-            let surveyor = Surveyor::new(ctrlers, Hello::server, CTRLERS_DEADLINE);
-            (start, surveyor.knowing(own.0, own.1).with_timeline())
+            let mut surveyor = Surveyor::new(ctrlers, Hello::server, CTRLERS_DEADLINE);
+            if let Some((group, members)) = own {
+                surveyor = surveyor.knowing(group, members);
+            }
+            (start, surveyor.with_timeline())
         });
         let survey = surveyor.take().await;
         let findings = diagnose(&survey, Expectations::default());

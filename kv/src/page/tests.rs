@@ -61,6 +61,16 @@ fn the_document_loads_nothing_and_makes_no_markup_of_text() {
 }
 
 #[test]
+fn a_group_shows_where_its_members_serve_redis_clients() {
+    let mut survey = made_up::healthy(1, 2);
+    survey.answer_mut(1, 2).redis_proxy = Some("db2:6379".into());
+    survey.answer_mut(1, 3).redis = Some("db3:8000".into());
+    let view = view::view(&survey, &[], None, LEAST_PAUSE);
+    assert_eq!(view["groups"][1]["redis_proxy"], json!(["db2:6379"]));
+    assert_eq!(view["groups"][1]["redis_cluster"], json!(["db3:8000"]));
+}
+
+#[test]
 fn a_shard_that_moves_is_counted_once() {
     let bytes = |survey: &_| {
         let view = view::view(survey, &[], None, LEAST_PAUSE);
@@ -106,7 +116,7 @@ fn addresses_that_the_server_learns_after_the_first_viewer_are_asked() {
     world::testing::block_on_test(async move {
         let start = |members| Start {
             ctrlers: Vec::new(),
-            own: (1, members),
+            own: Some((1, members)),
         };
         let mut state = State::default();
         state.refresh(start(Vec::new())).await;

@@ -1,6 +1,6 @@
 //! Spares, and what an operator does with the autopilot.
 
-use super::kv_cluster::KvCluster;
+use super::kv_cluster::{KvCluster, redis_ports};
 use super::nodes::{Key, Program};
 use crate::campaign::plan::SPARES;
 use ctrler::autopilot::{self, Mode, Order, Overview, Tuning};
@@ -40,6 +40,7 @@ impl KvCluster {
         (self.options.adjust)(&mut replica);
         (replica.zone, replica.machine) = (zone.to_owned(), machine);
         let (ctrlers, shards) = (self.ctrlers(), self.options.shards);
+        let timeout = self.options.redis_timeout;
         let program: Program = Arc::new(move |disk, shutdown| {
             let (replica, ctrlers, listen) =
                 (replica.clone(), ctrlers.clone(), "0.0.0.0:7000".into());
@@ -56,7 +57,7 @@ impl KvCluster {
                 replica,
                 listen,
                 ctrlers,
-                redis: Default::default(),
+                redis: redis_ports(timeout),
             };
             kv_node::server::run(options, disk, shutdown)
         });

@@ -132,17 +132,22 @@ impl KvOptions {
                     replica,
                     listen,
                     ctrlers: (1..=ctrlers).map(|n| setup.address(0, n)).collect(),
-                    redis: RedisOptions {
-                        cluster: Some(format!("0.0.0.0:{REDIS_PORT}")),
-                        proxy: Some(format!("0.0.0.0:{REDIS_PROXY_PORT}")),
-                        sentinel: Some(format!("0.0.0.0:{SENTINEL_PORT}")),
-                        timeout,
-                        ..RedisOptions::default()
-                    },
+                    redis: redis_ports(timeout),
                 };
                 Box::pin(kv_node::server::run(options, disk, shutdown))
             }
         })
+    }
+}
+
+/// The Redis ports of every kv server, whose commands have this timeout.
+pub(super) fn redis_ports(timeout: Option<Duration>) -> RedisOptions {
+    RedisOptions {
+        cluster: Some(format!("0.0.0.0:{REDIS_PORT}")),
+        proxy: Some(format!("0.0.0.0:{REDIS_PROXY_PORT}")),
+        sentinel: Some(format!("0.0.0.0:{SENTINEL_PORT}")),
+        timeout,
+        ..RedisOptions::default()
     }
 }
 

@@ -90,6 +90,10 @@ pub fn start() {
     activity::start();
     world::clock::inject::clear();
     sink::listen(Some(Box::new(move |site, event| {
+        // The replica of a waiting spare is of no group, and all such replicas have one site.
+        if site.group == raft::identity::SPARE {
+            return;
+        }
         let at = now_us();
         trace.borrow_mut().last_us = at;
         if !is_periodic(&event) {

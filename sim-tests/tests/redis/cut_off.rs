@@ -22,7 +22,7 @@ async fn clients(cluster: &KvCluster) -> [Connection; 3] {
 }
 
 /// Whether each is closed within `limit`.
-async fn are_closed(all: [Connection; 3], limit: Duration) -> Vec<bool> {
+pub(super) async fn are_closed(all: [Connection; 3], limit: Duration) -> Vec<bool> {
     let waits = all.map(|mut connection| {
         let end = async move { while connection.reply().await.is_ok() {} };
         world::sync::spawn(async move { timeout(limit, end).await.is_ok() })
@@ -35,7 +35,7 @@ async fn are_closed(all: [Connection; 3], limit: Duration) -> Vec<bool> {
 }
 
 /// Clients still reach both sides.
-fn part(cluster: &KvCluster, one: &[Key], other: &[Key]) {
+pub(super) fn part(cluster: &KvCluster, one: &[Key], other: &[Key]) {
     for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
         cluster.nodes.cut(a, b);
         cluster.nodes.cut(b, a);

@@ -8,6 +8,7 @@ use ctrler::access::Guard;
 use ctrler::access::{Caller, Denied};
 use ctrler_client::users::DEFAULT;
 use kv_redis::{Protocol, Reply, number};
+use raft::identity::Identity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -79,12 +80,15 @@ pub(super) struct Clients {
 impl Clients {
     /// Each port of a cluster has ids of its own, below 2^53. Behind a load balancer, `REDIRECT` or
     /// `CLIENT KILL` would otherwise hit a stranger.
-    pub(super) fn new(group: u64, node: u64, is_cluster: bool, account: &Account) -> Clients {
-        let port = (group.wrapping_sub(1) % 1024) << 7
-            | (node.wrapping_sub(1) % 64) << 1
-            | u64::from(is_cluster);
+    pub(super) fn new(own: &Identity, is_cluster: bool, account: &Account) -> Clients {
+        let server = match own.node {
+            // A spare, or a server that waits for its admission, has no number. Its ids begin at a
+            // random place among those of the groups from 513 on.
+            0 => (1 << 52) | (own.disk as u64 % (1 << 51)),
+            node => ((own.group.wrapping_sub(1) % 1024) << 43) | (((node - 1) % 64) << 37),
+        };
         Clients {
-            base: port << 36,
+            base: server + (u64::from(is_cluster) << 36),
             accepted: AtomicU64::new(0),
             account: account.clone(),
             open: Mutex::default(),

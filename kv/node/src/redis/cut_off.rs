@@ -9,6 +9,7 @@ use crate::server::service::KvService;
 use ctrler_client::config::GroupId;
 use ctrler_client::directory::MAX_PROBED;
 use ctrler_client::finder::Witness;
+use raft::identity::SPARE;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -82,9 +83,12 @@ async fn check_reachability(
     service: &KvService,
     mut doubted: BTreeSet<GroupId>,
 ) -> Option<Reachability> {
-    let (finder, replica, own_group) = (&service.finder, &service.replica, service.group);
+    let (finder, replica) = (&service.finder, &service.replica);
+    // For a spare the controllers take the place of its own group: it hears them every second.
+    let is_spare = service.group == SPARE;
+    let own_group = if is_spare { 0 } else { service.group };
     doubted.extend(finder.take_suspects());
-    let is_in_touch = replica.leader().0.is_some() && finder.has_partner();
+    let is_in_touch = (is_spare || replica.leader().0.is_some()) && finder.has_partner();
     // Before it has heard of a cluster, it knows of nobody who could serve.
     if doubted.is_empty() && is_in_touch || finder.cluster().is_none() {
         return None;

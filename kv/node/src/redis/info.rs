@@ -188,6 +188,9 @@ pub(super) async fn info(
     section("Errorstats", &|| stats.error_lines());
     section("Latencystats", &|| stats.latency_lines());
     section("Raft", &|| {
+        if status.group == raft::identity::SPARE {
+            return vec!["spare:1".to_owned()];
+        }
         vec![
             format!("group:{}", status.group),
             format!("node:{}", status.node),

@@ -8,6 +8,7 @@ use super::instruments::Instruments;
 use super::options::RedisOptions;
 use super::own_group::Replica;
 use super::pubsub::Hub;
+use super::readiness::Readiness;
 use super::returns::Returns;
 use super::scripts::Scripts;
 use super::sentinel::Sentinel;
@@ -54,6 +55,7 @@ pub(super) struct Shared {
     pub(super) acl: Acl,
     pub(super) scripts: Scripts,
     pub(super) fullness: Fullness,
+    pub(super) readiness: Readiness,
     pub(super) engine: Arc<Engine>,
 }
 
@@ -85,6 +87,7 @@ impl Shared {
             acl,
             scripts: Scripts::new(memory, cluster.account()),
             fullness: Fullness::default(),
+            readiness: Readiness::new(service.clone()),
             engine: Engine::new(cluster, Some(Arc::new(own_group))),
         })
     }
@@ -151,8 +154,7 @@ impl Port {
             shared,
             topology,
             clients: Clients::new(
-                service.group,
-                service.replica.identity().node,
+                &service.replica.identity(),
                 kind == Kind::Cluster,
                 service.usage.account(),
             ),

@@ -14,6 +14,7 @@ use choosing::{Chooser, SILENCE, works};
 use ctrler_client::config::GroupId;
 use kv_redis::Reply;
 use kv_redis::table::Sentinel as Asked;
+use raft::identity::SPARE;
 use raft::protocol::NodeId;
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now, sleep, timeout};
@@ -120,7 +121,10 @@ impl Sentinel {
                 address: address?.clone(),
             })
         };
-        let master = match all.iter().any(|one| one.place.0 == self.place().0) {
+        // A spare names the same master as the members do.
+        let own_group = self.place().0;
+        let is_known = |one: &Candidate| one.place.0 == own_group || own_group == SPARE;
+        let master = match all.iter().any(is_known) {
             true => chooser
                 .choose(&all, [began, now()])
                 .and_then(|one| at(one.place, one.proxy.as_ref())),

@@ -17,12 +17,12 @@ pub(crate) mod peers;
 mod proposer;
 mod served;
 pub(crate) mod service;
+mod spare;
 
 use crate::mover::{Mover, Peers};
 use crate::redis::{LightRunner, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
 use ctrler::access::Guard;
-use ctrler::autopilot::spare::Spare;
 use ctrler::finding;
 use ctrler::report::Reporter;
 use ctrler::server::Watch;
@@ -43,16 +43,16 @@ use kv_redis::level::NEWEST;
 use local::Local;
 use proposer::Proposer;
 use raft::Replica;
-use raft::identity::SPARE;
 use raft::replica::{Fatal, Options};
 use service::KvService;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 use world::Boxed;
 use world::disk::Disk;
-use world::net::{Hello, HelloSource, Limits, Server, Usage};
+use world::net::{BoxFuture, Hello, HelloSource, Limits, Server, Usage};
 
 /// Pause between two attempts to learn the id of the cluster.
 const STAMP_PAUSE: Duration = Duration::from_millis(500);
@@ -62,7 +62,7 @@ const STAMP_DEADLINE: Duration = Duration::from_secs(5);
 /// Options of a kv server.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// Options of its replica. The group must be at least 1, or that of a [`Spare`]. With the
+    /// Options of its replica. The group must be at least 1, or that of a spare. With the
     /// level of an older build, the server tells its group that it knows no higher one.
     pub replica: Options,
     /// The address to listen on.
@@ -101,26 +101,9 @@ fn run_with_restarts(
     watch: Watch<KvMachine>,
 ) -> Boxed<'static, Result<(), Fatal>> {
     Box::pin(async move {
-        // A spare that could not open its ports must not be counted on until it gets a group.
-        let ports = [
-            &options.redis.cluster,
-            &options.redis.proxy,
-            &options.redis.sentinel,
-        ];
-        for address in (ports.into_iter().flatten()).filter(|_| options.replica.group == SPARE) {
-            let tried = Server::bind(address, options.replica.limits.clone()).await;
-            tried.map_err(|error| Fatal::Other(error.to_string()))?;
-        }
-        let spare = Spare {
-            listen: &options.listen,
-            ctrlers: &options.ctrlers,
-            is_controller: false,
-            disk: &disk,
-        };
-        tokio::select! {
-            biased;
-            assigned = spare.wait(&mut options.replica) => assigned?,
-            () = &mut shutdown => return Ok(()),
+        let waited = spare::wait_for_group(&mut options, &disk, &mut shutdown, &watch);
+        if waited.await?.is_break() {
+            return Ok(());
         }
         loop {
             match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
@@ -142,8 +125,7 @@ async fn start(
     watch: &Watch<KvMachine>,
 ) -> Result<(), Fatal> {
     let (group, node) = (options.replica.group, options.replica.node);
-    let mut limits = options.replica.limits.clone();
-    limits.account = (limits.account).min(kv_thresholds::Threshold::AccountBytes.get());
+    let limits = limits_of(&options.replica);
     let Some(address) = options.replica.peers.get(&node).filter(|_| group > 0) else {
         return Err(Fatal::Other(format!(
             "a kv server is a member of a group from 1 on and one of its own peers; given: node {node} \
@@ -159,41 +141,27 @@ async fn start(
     let redis = RedisPorts::bind(&options.redis, &server, address, ports_run)
         .await
         .map_err(Fatal::Other)?;
-    let shared = Arc::new(MemberShared::default());
-    let machine =
-        KvMachine::new(group, shared.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
-    let reads = match options.replica.level {
-        older @ LOWEST_SERVED..NEWEST => older,
-        _ => NEWEST,
-    };
-    let replica_options = Options {
-        level: reads,
-        ..options.replica
-    };
-    let (replica, mut running) = Replica::start(replica_options, disk.clone(), machine).await?;
-    let guard = Guard::open(disk.clone(), replica.identity().cluster.is_some());
-    let guard = guard.await.map_err(Fatal::Other)?;
+    let listening = listening(&server, &redis, watch);
+    let (member, mut running) = Member::open(options.replica, disk, &server, listening).await?;
+    let replica = member.replica.clone();
     let node = replica.identity().node;
     info!(group, node, listen = %server.local_addr(), "kv server started");
-    let _shown = watch.show(replica.clone(), server.usage(), guard.clone());
+    let _shown = watch.show(replica.clone(), server.usage(), member.guard.clone());
 
-    let listening = redis.listening().chain(watch.port().get().copied());
-    let listening = listening.chain([server.local_addr()]);
-    let reporter = Reporter::new(replica.clone(), &server.usage(), listening);
-    let member = Member {
-        reporter: Arc::new(reporter),
-        group,
-        replica: replica.clone(),
-        shared,
-        guard,
-        disk,
-        limits,
-        reads,
-    };
     let mut tasks = Box::pin(member.run_tasks(server, redis, options.ctrlers));
     let ended = tokio::select! {
         biased;
-        end = &mut running => return end,
+        end = &mut running => {
+            // Until its admission it has only forwarded commands, which needs no replica.
+            if matches!(end, Err(Fatal::Admitted(_))) {
+                tokio::select! {
+                    biased;
+                    () = stop.drain() => {}
+                    _ = &mut tasks => {}
+                }
+            }
+            return end;
+        }
         () = &mut shutdown => {
             info!(group, node, "stopping");
             // Everything else keeps working until another member leads, and the clients of Redis
@@ -214,6 +182,19 @@ async fn start(
     replica.stop();
     let end = running.await;
     ended.and(stopped(end))
+}
+
+/// The limits of a server's connections.
+fn limits_of(options: &Options) -> Limits {
+    let mut limits = options.limits.clone();
+    limits.account = (limits.account).min(kv_thresholds::Threshold::AccountBytes.get());
+    limits
+}
+
+/// The addresses of all ports of a server.
+fn listening(server: &Server, redis: &RedisPorts, watch: &Watch<KvMachine>) -> Vec<SocketAddr> {
+    let others = redis.listening().chain(watch.port().get().copied());
+    others.chain([server.local_addr()]).collect()
 }
 
 /// How a server ends that was asked to stop: it does not start again.
@@ -238,6 +219,42 @@ struct Member {
 }
 
 impl Member {
+    /// Opens a directory, and starts the replica. The future is that of [`Replica::start`].
+    async fn open(
+        options: Options,
+        disk: Disk,
+        server: &Server,
+        listening: Vec<SocketAddr>,
+    ) -> Result<(Member, BoxFuture<Result<(), Fatal>>), Fatal> {
+        let (group, limits) = (options.group, limits_of(&options));
+        let shared = Arc::new(MemberShared::default());
+        let machine =
+            KvMachine::new(group, shared.clone()).with_chunk_bytes(options.store.chunk_bytes);
+        let reads = match options.level {
+            older @ LOWEST_SERVED..NEWEST => older,
+            _ => NEWEST,
+        };
+        let replica_options = Options {
+            level: reads,
+            ..options
+        };
+        let (replica, running) = Replica::start(replica_options, disk.clone(), machine).await?;
+        let guard = Guard::open(disk.clone(), replica.identity().cluster.is_some());
+        let guard = guard.await.map_err(Fatal::Other)?;
+        let reporter = Reporter::new(replica.clone(), &server.usage(), listening);
+        let member = Member {
+            reporter: Arc::new(reporter),
+            group,
+            replica,
+            shared,
+            guard,
+            disk,
+            limits,
+            reads,
+        };
+        Ok((member, running))
+    }
+
     /// Serves the ports, migrates shards and deletes expired keys. Returns only if one of these
     /// ends, with the reason.
     async fn run_tasks(

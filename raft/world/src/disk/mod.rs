@@ -115,6 +115,11 @@ impl Disk {
         Disk(Root::Overlay(Arc::new(overlay::Overlay::new(root.into()))))
     }
 
+    /// An empty disk in memory, which vanishes with the last clone of this handle.
+    pub fn in_memory() -> Disk {
+        Disk(Root::Overlay(Arc::new(overlay::Overlay::empty())))
+    }
+
     /// The full path of `name`, as errors show it.
     pub fn path(&self, name: &str) -> PathBuf {
         match &self.0 {
@@ -217,7 +222,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::usage(root),
             Root::Sim(mount) => mount.usage(),
-            Root::Overlay(overlay) => real::usage(&overlay.root),
+            Root::Overlay(overlay) => overlay.usage(),
         }
     }
 

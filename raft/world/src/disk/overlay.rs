@@ -1,10 +1,10 @@
 //! A real directory that is only read: changes are kept in memory, and vanish with the last handle.
 //!
-//! It is for a rehearsal of what a start does. All that is written takes memory, without a limit of
-//! its own.
+//! It is for a rehearsal of what a start does, or, without a real directory, for a few small files
+//! that need not last. All that is written takes memory, without a limit of its own.
 
 use super::real::{self, RealFile};
-use super::{Open, explain, parent};
+use super::{Open, Usage, explain, parent};
 use crate::sync::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -13,9 +13,13 @@ use std::sync::{Arc, Mutex};
 
 /// Bytes of a file that are copied to memory when one of them changes.
 const PAGE: u64 = 4096;
+/// The free bytes that a disk in memory reports: more than anybody needs, and safe to add to.
+const UNLIMITED: u64 = 1 << 50;
 
 pub(super) struct Overlay {
     pub(super) root: PathBuf,
+    /// Whether `root` is a real directory. Otherwise it is only a name for errors.
+    is_backed: bool,
     /// The names that were opened or changed. `None`: removed.
     files: Mutex<BTreeMap<String, Option<Arc<Contents>>>>,
     /// The directories that were created.
@@ -41,8 +45,40 @@ impl Overlay {
     pub(super) fn new(root: PathBuf) -> Overlay {
         Overlay {
             root,
+            is_backed: true,
             files: Mutex::default(),
             dirs: Mutex::default(),
+        }
+    }
+
+    /// One without a real directory below it.
+    pub(super) fn empty() -> Overlay {
+        Overlay {
+            is_backed: false,
+            ..Overlay::new("(memory)".into())
+        }
+    }
+
+    pub(super) fn usage(&self) -> io::Result<Usage> {
+        let (size, free) = (None, UNLIMITED);
+        match self.is_backed {
+            true => real::usage(&self.root),
+            false => Ok(Usage { size, free }),
+        }
+    }
+
+    fn exists_below(&self, name: &str) -> io::Result<bool> {
+        match self.is_backed {
+            true => real::exists(&real::join(&self.root, name)),
+            false => Ok(name.is_empty()),
+        }
+    }
+
+    fn list_below(&self, dir: &str) -> io::Result<Vec<String>> {
+        match self.is_backed {
+            true => real::list(&real::join(&self.root, dir)),
+            false if dir.is_empty() => Ok(Vec::new()),
+            false => Err(self.error(ErrorKind::NotFound, "list", dir)),
         }
     }
 
@@ -50,6 +86,8 @@ impl Overlay {
         let mut files = lock(&self.files);
         if let Some(known) = files.get(name) {
             return Ok(known.clone());
+        } else if !self.is_backed {
+            return Ok(None);
         }
         let path = real::join(&self.root, name);
         let len = match RealFile::open(&path, Open::Read) {
@@ -113,7 +151,7 @@ impl Overlay {
 
     pub(super) fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let (files, dirs) = (lock(&self.files), lock(&self.dirs));
-        let mut names: BTreeSet<String> = match real::list(&real::join(&self.root, dir)) {
+        let mut names: BTreeSet<String> = match self.list_below(dir) {
             Err(error) if error.kind() == ErrorKind::NotFound && dirs.contains(dir) => [].into(),
             listed => listed?.into_iter().collect(),
         };
@@ -133,7 +171,7 @@ impl Overlay {
         if let Some(known) = lock(&self.files).get(name) {
             return Ok(known.is_some());
         }
-        Ok(lock(&self.dirs).contains(name) || real::exists(&real::join(&self.root, name))?)
+        Ok(lock(&self.dirs).contains(name) || self.exists_below(name)?)
     }
 
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -156,7 +194,9 @@ impl Overlay {
     /// Takes the real lock, if its file exists. Otherwise nobody holds it.
     pub(super) fn lock(&self, name: &str) -> io::Result<Option<std::fs::File>> {
         let path = real::join(&self.root, name);
-        real::exists(&path)?.then(|| real::lock(&path)).transpose()
+        self.exists_below(name)?
+            .then(|| real::lock(&path))
+            .transpose()
     }
 }
 
