@@ -1,6 +1,10 @@
 //! The program `ctrler`: its flags, its start and its health checks. `kvctl up` runs it too, in
 //! child processes.
 
+mod own_address;
+
+pub use own_address::checking_join;
+
 use crate::report;
 use crate::server::{self, ServerOptions};
 use clap::Parser;
@@ -126,7 +130,7 @@ pub async fn start(
         (_, Some(_)) => (0, "--join"),
         _ => (0, "--peers"),
     };
-    let (id, peers) = startup::place(args.id, args.peers, args.join.or(args.spare))?;
+    let (id, peers) = startup::place(args.id, args.peers, args.join.clone().or(args.spare))?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     let tls = args.tls.install()?;
     args.access.install(&args.data, tls.as_ref());
@@ -165,7 +169,8 @@ pub async fn start(
         shards: args.shards,
         ctrlers,
     };
-    serve(options, disk, Box::pin(shutdown)).await
+    let server = serve(options, disk.clone(), Box::pin(shutdown));
+    checking_join(args.join, disk, server).await
 }
 
 /// Whether the server that listens there is a spare without a group, or waits for its admission.

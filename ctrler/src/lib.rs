@@ -29,7 +29,7 @@
 //! ```
 //!
 //! [`report`] is what any server, also a member of a group, says of its own health.
-//! [`finding`] is how it keeps up with where all others are.
+//! [`finding`] is how it keeps up with where all others are, and [`joined`] whether they serve.
 //! The [`autopilot`] repairs and balances the cluster, and [`cancel`] ends moves that are stuck.
 //!
 //! Requests, answers and the types of a configuration are in the package `ctrler-client`, which
@@ -43,6 +43,7 @@ pub mod change;
 pub mod command;
 pub mod finding;
 pub mod history;
+pub mod joined;
 pub mod machine;
 pub mod rebalance;
 pub mod report;

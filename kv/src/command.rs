@@ -2,8 +2,9 @@
 //! processes.
 
 use crate::http;
-use crate::subject::{Seen, Subject};
+use crate::subject::{ReadyFlags, Seen, Subject};
 use clap::Parser;
+use ctrler::joined::JoinedGroups;
 use ctrler::server::Watch;
 use ctrler_client::{Client, level};
 use kv_client::api::{CHANNEL, KvStatus, Request, Response};
@@ -94,6 +95,10 @@ pub struct Args {
         requires = "redis_proxy"
     )]
     pub redis_socket: Option<std::path::PathBuf>,
+    /// Permissions of --redis-socket, as for chmod; whoever may write can connect [default: 660]
+    #[arg(long, env = "KV_REDIS_SOCKET_MODE", value_name = "OCTAL", value_parser = startup::parse_socket_mode)]
+    #[arg(requires = "redis_socket")]
+    pub redis_socket_mode: Option<u32>,
     /// Address to listen on for clients of Redis Sentinel
     #[arg(long, env = "KV_SENTINEL", value_name = "[HOST]:PORT", value_parser = startup::parse_listen)]
     #[arg(requires = "redis_proxy")]
@@ -143,6 +148,9 @@ pub struct Args {
     /// The HTTP port, and what is measured.
     #[command(flatten)]
     pub monitoring: http::Flags,
+    /// Native address of the controller on this machine, for which /readyz then answers too
+    #[arg(long, hide = true, value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    pub beside: Option<String>,
     /// Exit when standard input ends: the parent process is gone
     #[arg(long, hide = true)]
     pub exit_with_stdin: bool,
@@ -163,6 +171,7 @@ pub struct Args {
 
 /// Runs the program until it is stopped and returns its exit code. `args`: its name and its flags.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
+    world::signal::prepare_service();
     run(startup::parse(args))
 }
 
@@ -174,7 +183,7 @@ fn run(args: Args) -> i32 {
 async fn start(args: Args) -> Result<(), String> {
     startup::set_log_format(args.log_format);
     let (group, is_spare) = (args.group.unwrap_or(SPARE), args.spare.is_some());
-    let (id, peers) = startup::place(args.id, args.peers, args.join.or(args.spare))?;
+    let (id, peers) = startup::place(args.id, args.peers, args.join.clone().or(args.spare))?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     let tls = args.tls.install()?;
     args.access.install(&args.data, tls.as_ref());
@@ -235,6 +244,7 @@ async fn start(args: Args) -> Result<(), String> {
             cluster: args.redis,
             proxy: args.redis_proxy,
             socket: args.redis_socket,
+            socket_mode: args.redis_socket_mode,
             announce: args.redis_announce,
             proxy_announce: args.redis_proxy_announce,
             sentinel: args.sentinel,
@@ -248,9 +258,15 @@ async fn start(args: Args) -> Result<(), String> {
     };
     let watch = Watch::default();
     let seen = Seen::Member(watch.clone());
-    let subject = Subject::new(seen, &options.replica, options.ctrlers.clone());
+    let ready_flags = ReadyFlags {
+        beside: args.beside,
+        has_proxy: options.redis.proxy.is_some(),
+    };
+    let subject = Subject::new(seen, &options.replica, options.ctrlers.clone(), ready_flags);
+    let directory = disk.clone();
     let run = |shutdown| server::run_watched(options, disk, shutdown, watch);
-    http::beside(args.monitoring.http, subject, Box::pin(shutdown), run).await
+    let server = http::beside(args.monitoring.http, subject, Box::pin(shutdown), run);
+    ctrler::command::checking_join(args.join, directory, server).await
 }
 
 /// Checks that a member is not converting rows of level 1, during which its group serves nothing.
@@ -268,15 +284,9 @@ async fn is_converted(listen: &str) -> Result<(), String> {
 /// Checks that a waiting spare is not a member that has lost its directory: a restart of another
 /// member would then stop their group. Without an answer of the controllers it passes.
 async fn is_not_missed(address: &str, ctrlers: Vec<String>) -> Result<(), String> {
-    let client = Client::new(ctrlers, Arc::new(Hello::server));
-    let overview = ctrler::autopilot::overview(&client, 0, READY_DEADLINE).await;
-    let mut missing = overview.into_iter().flat_map(|it| it.outlook.missing);
-    match missing.find(|(_, own, _)| own == address) {
-        Some((group, ..)) => Err(format!(
-            "group {group} misses its member at {address}, and this directory is empty"
-        )),
-        None => Ok(()),
-    }
+    let groups = JoinedGroups::new(Client::new(ctrlers, Arc::new(Hello::server)));
+    groups.refresh(READY_DEADLINE).await;
+    groups.check_not_missed(address)
 }
 
 /// Checks that a member knows a leader and has entered the newest configuration.

@@ -1,7 +1,7 @@
 //! The program `ctrler`: a controller with the HTTP port that this package adds.
 
 use crate::http;
-use crate::subject::{Seen, Subject};
+use crate::subject::{ReadyFlags, Seen, Subject};
 use clap::Parser;
 use ctrler::server::{self, ServerOptions, Watch};
 use std::ffi::OsString;
@@ -22,6 +22,7 @@ pub struct Flags {
 
 /// Runs the program until it is stopped and returns its exit code. `args`: its name and its flags.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
+    world::signal::prepare_service();
     run(startup::parse(args))
 }
 
@@ -32,7 +33,8 @@ fn run(Flags { ctrler, monitoring }: Flags) -> i32 {
         let watch = Watch::default();
         let peers = options.replica.peers.values();
         let ctrlers = peers.chain(&options.ctrlers).cloned().collect();
-        let subject = Subject::new(Seen::Controller(watch.clone()), &options.replica, ctrlers);
+        let seen = Seen::Controller(watch.clone());
+        let subject = Subject::new(seen, &options.replica, ctrlers, ReadyFlags::default());
         let run = |shutdown| server::run_watched(options, disk, shutdown, watch);
         http::beside(monitoring.http, subject, shutdown, run).await
     };

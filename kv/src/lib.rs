@@ -159,5 +159,6 @@ pub mod command;
 pub mod controller;
 pub mod http;
 mod metrics;
+mod neighbours;
 mod page;
 mod subject;

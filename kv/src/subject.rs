@@ -21,6 +21,15 @@ pub(crate) enum Seen {
     Controller(Watch<Controller>),
 }
 
+/// The flags of `kv` on which `/readyz` depends.
+#[derive(Default)]
+pub(crate) struct ReadyFlags {
+    /// The controller on the same machine, by `--beside`.
+    pub(crate) beside: Option<String>,
+    /// It has `--redis-proxy`, without which a spare serves nobody.
+    pub(crate) has_proxy: bool,
+}
+
 /// The server of this process, from before its start to its end.
 pub(crate) struct Subject {
     pub(crate) seen: Seen,
@@ -32,8 +41,7 @@ pub(crate) struct Subject {
     ctrlers: Vec<String>,
     /// The members of its group that its flags name.
     peers: Vec<String>,
-    /// The controller on the machine of a member, by `--beside`.
-    pub(crate) beside: Option<String>,
+    pub(crate) ready_flags: ReadyFlags,
     neighbours: OnceLock<Neighbours>,
     page: Page,
     /// Free bytes below which its disk is short, and below which it is nearly full.
@@ -50,7 +58,7 @@ impl Subject {
         seen: Seen,
         options: &Options,
         ctrlers: Vec<String>,
-        beside: Option<String>,
+        ready_flags: ReadyFlags,
     ) -> Arc<Subject> {
         Arc::new(Subject {
             seen,
@@ -58,7 +66,7 @@ impl Subject {
             node: options.node,
             ctrlers,
             peers: options.peers.values().cloned().collect(),
-            beside,
+            ready_flags,
             neighbours: OnceLock::new(),
             page: Page::default(),
             reserves: (options.log.reserve_bytes, options.store.reserve_bytes),
@@ -80,7 +88,7 @@ impl Subject {
             // All controllers that the flags name may have been replaced since.
             let mut ctrlers = replica.identity().later.controllers;
             ctrlers.extend(self.ctrlers.iter().cloned());
-            Neighbours::new(ctrlers, self.beside.as_deref())
+            Neighbours::new(ctrlers, self.ready_flags.beside.as_deref())
         })
     }
 

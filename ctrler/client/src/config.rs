@@ -16,6 +16,9 @@ pub const SHARDS: std::ops::RangeInclusive<u32> = 1..=16_384;
 /// Number of shards unless `ctrler --shards` sets another when the cluster is bootstrapped.
 pub const DEFAULT_SHARDS: u32 = 64;
 
+/// What errors say of a cluster without groups, with the remedy.
+pub const NO_GROUP: &str = "no group has joined the cluster: let one join with `kvctl join`";
+
 /// Most groups of one configuration.
 pub const MAX_GROUPS: usize = 1024;
 /// Most servers of one group.

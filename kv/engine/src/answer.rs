@@ -6,7 +6,7 @@
 
 use crate::failure::Failure;
 use bytes::Bytes;
-use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use ctrler_client::config::{ConfigNum, GroupId, NO_GROUP, ShardId};
 use kv_wire::api::{Outcome, Response};
 use kv_wire::feed::FeedReply;
 use kv_wire::step::StepReply;
@@ -86,13 +86,21 @@ pub enum RouteError {
     #[error("no configuration is known yet: no controller has answered")]
     NoConfig,
     /// The shard has no owner.
-    #[error("shard {shard} belongs to no group in configuration {config}")]
+    #[error("{}", no_owner(.shard, .config))]
     NoOwner {
         /// The shard without an owner.
         shard: ShardId,
         /// The number of the configuration in which the shard has no owner.
         config: ConfigNum,
     },
+}
+
+/// Words [`RouteError::NoOwner`]. Configuration 0 is the one before the first join.
+fn no_owner(shard: &ShardId, config: &ConfigNum) -> String {
+    match config {
+        0 => NO_GROUP.to_owned(),
+        _ => format!("shard {shard} belongs to no group in configuration {config}"),
+    }
 }
 
 impl RouteError {

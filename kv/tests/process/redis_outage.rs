@@ -120,7 +120,7 @@ fn the_timeout_is_a_flag() {
         TcpStream::connect(("127.0.0.1", port)).ok()
     });
     let mut redis = Redis::connect(port);
-    assert_eq!(redis.ask("ping"), "PONG");
+    assert_eq!(redis.ask("echo here"), "here");
     let stream = redis.0.get_mut();
     std::io::Write::write_all(stream, b"get k\r\n").expect("it is open");
     let longer = Some(Duration::from_secs(5));

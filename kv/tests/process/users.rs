@@ -334,8 +334,8 @@ fn without_the_controllers_a_server_goes_on_with_the_users_that_it_knows() {
     assert!(redis.ask("ping").starts_with("-NOAUTH"));
     assert!(redis.ask("auth ann wrong").starts_with("-WRONGPASS"));
     assert_eq!(
-        redis.pipeline(&["auth ann ann-word", "ping"]),
-        ["OK", "PONG"]
+        redis.pipeline(&["auth ann ann-word", "acl whoami"]),
+        ["OK", "ann"]
     );
 
     // One that has never heard of them does not take that for a cluster without users.

@@ -65,6 +65,9 @@ impl RedisPorts {
         };
         let (cluster, mut proxy) = (bind(&options.cluster).await?, bind(&options.proxy).await?);
         if let (Some(port), Some(path)) = (&mut proxy, &options.socket) {
+            if let Some(mode) = options.socket_mode {
+                port.set_socket_mode(mode);
+            }
             port.listen_at(path)
                 .map_err(|error| format!("cannot listen on {}: {error}", path.display()))?;
         }
@@ -162,6 +165,7 @@ impl RedisPorts {
         let keys =
             CommandContext::new(Kind::Proxy, service.clone(), shared.engine.clone(), timeout);
         let following = Box::pin(eviction::follow_limits(keys, service.group));
+        let readying = Box::pin(shared.readiness.follow(client.ctrlers().clone()));
         let run = async |kind, is_sentinel, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(
@@ -190,6 +194,7 @@ impl RedisPorts {
             never = &mut reading => match never {},
             never = watching => match never {},
             never = following => match never {},
+            never = readying => match never {},
             never = shared.stalls.run() => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.
             () = running.stops() => {}

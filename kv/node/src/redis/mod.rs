@@ -34,6 +34,7 @@ mod overload;
 mod own_group;
 mod port;
 mod pubsub;
+mod readiness;
 mod remote;
 mod returns;
 mod scripts;

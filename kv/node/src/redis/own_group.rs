@@ -3,7 +3,7 @@
 
 use super::topology::Topology;
 use crate::server::service::KvService;
-use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::config::{GroupId, NO_GROUP, ShardId};
 use kv_engine::Failure;
 use kv_engine::local::{OwnGroup, Target};
 use kv_engine::timeouts::StepDeadline;
@@ -223,6 +223,9 @@ impl Attempts<'_> {
                 self.redirect(address, "the slot's group has no leader")
             }
             Some(_) => Next::Wait(Failure::Arriving),
+            None if view.is_before_first_join() => Next::Refuse(Failure::unavailable(format!(
+                "Hash slot not served: {NO_GROUP}"
+            ))),
             None => Next::Refuse(Failure::unavailable("Hash slot not served")),
         }
     }

@@ -64,6 +64,11 @@ impl View {
         self.shards.get(shard as usize).copied().flatten()
     }
 
+    /// Whether the controllers have said that no group has ever joined.
+    pub(super) fn is_before_first_join(&self) -> bool {
+        self.num == 0 && self.began.is_some()
+    }
+
     /// All members of a group.
     fn of(&self, group: GroupId) -> impl Iterator<Item = &Member> {
         let first = self.members.partition_point(|member| member.group < group);

@@ -111,7 +111,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
             .iter()
             .any(|message| invalidates(message, &key))
         {
-            reader.ask(scene, &["PING"]).await.ok()?;
+            reader.ask(scene, &["ECHO", "here"]).await.ok()?;
             wait.check(|| format!("{key} is still cached after {change} (I47)"));
             sleep(between(5, 100)).await;
         }

@@ -125,7 +125,7 @@ impl Connection {
     /// When a reply is not that to its command.
     pub async fn long_pipeline(&mut self, limit: Duration) -> Result<(), Failure> {
         // The buffers have no limit until the server has accepted the connection.
-        self.exchange(&[command(&[b"PING"])], limit)
+        self.exchange(&[command(&[b"ECHO", b"accepted"])], limit)
             .await
             .remove(0)?;
         self.stream.limit_buffers(SMALL_BUFFERS);

@@ -110,6 +110,14 @@ impl ClientState {
                     Err(reply) => reply,
                 }
             }
+            Action::Answer(answer) if self.waits_for_readiness(command) => {
+                let (port, context) = (self.port.clone(), self.context());
+                let reply = answer(command.args(arguments));
+                return self.later(Phase::Alone, async move {
+                    let waited = port.shared.readiness.wait(&context).await;
+                    waited.err().unwrap_or(reply)
+                });
+            }
             // The reply follows from the arguments alone.
             Action::Answer(answer) => answer(command.args(arguments)),
             // The command is about this connection or server. `configure` takes those that still
@@ -144,6 +152,11 @@ impl ClientState {
             Action::Container => wrong_number(command.name),
         };
         self.now(reply)
+    }
+
+    /// Whether a command is a `PING` that has come before a write would succeed.
+    fn waits_for_readiness(&self, command: &Command) -> bool {
+        command.name == "ping" && !self.port.is_sentinel && !self.port.shared.readiness.holds()
     }
 
     /// Parses a request into an operation on keys, at the present time and feature level.

@@ -28,8 +28,8 @@ const CACHES: &[(&str, &str)] = &[
     (" OPTIN", "CLIENT CACHING YES;EXISTS #"),
     (" OPTIN", "CLIENT CACHING YES;MULTI;EXISTS #;EXEC"),
     (" OPTIN", "MULTI;CLIENT CACHING YES;EXISTS #;EXEC"),
-    (" OPTOUT", "CLIENT CACHING NO;PING;MGET #"),
-    (" BCAST PREFIX #", "PING"),
+    (" OPTOUT", "CLIENT CACHING NO;ECHO between;MGET #"),
+    (" BCAST PREFIX #", "ECHO nothing"),
 ];
 
 pub(super) struct Listener {
