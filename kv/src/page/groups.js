@@ -100,6 +100,9 @@ function card(group, health, troubled) {
         h("th", { scope: "col", class: kind, title }, name)))),
       h("tbody", {}, group.servers.map((server) => memberRow(server, troubled))),
     ),
+    [["Any Redis client", group.redis_proxy], ["Redis Cluster clients", group.redis_cluster]]
+      .map(([clients, addresses]) => addresses.length > 0 && h("p", { class: "ports" },
+        h("span", { class: "muted" }, `${clients}: `), addresses.join(", "))),
   );
 }
 

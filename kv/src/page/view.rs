@@ -4,7 +4,7 @@ use ctrler::report::{Activity, Latencies, Overload, PERIOD};
 use ctrler_client::config::GroupId;
 use kv_admin::diagnosis::Finding;
 use kv_admin::overview::{autopilot_json, per_second};
-use kv_admin::survey::{Group, Move, Phase, Server, Survey, Timeline};
+use kv_admin::survey::{Answer, Group, Move, Phase, Server, Survey, Timeline};
 use kv_admin::table::ranges;
 use kv_client::api::{ShardState, ShardStatus};
 use serde_json::{Value, json};
@@ -127,6 +127,15 @@ fn group(survey: &Survey, group: &Group, last: Option<&Activity>) -> Value {
         }
         shown
     });
+    let ports = |port: fn(&Answer) -> Option<String>| {
+        Vec::from_iter(
+            group
+                .servers
+                .iter()
+                .filter_map(Server::said)
+                .filter_map(port),
+        )
+    };
     json!({
         "id": group.id,
         "left": group.left,
@@ -138,6 +147,8 @@ fn group(survey: &Survey, group: &Group, last: Option<&Activity>) -> Value {
         "quota_percent": group.speaker().and_then(|said| Some(said.report.as_ref()?.quota?.percent())),
         "reads": last.map(|last| rate(&last.reads)),
         "writes": last.map(|last| rate(&last.writes)),
+        "redis_proxy": ports(|said| said.redis_proxy.clone()),
+        "redis_cluster": ports(|said| said.redis.clone()),
         "servers": servers.collect::<Vec<_>>(),
     })
 }

@@ -12,8 +12,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What the machine that runs the tests may be guilty of.
-const OF_MACHINE: &str = "--ignore=disk,sync";
+/// What the machine that runs the tests may be guilty of, and that [`Members`] have no Redis ports.
+const OF_MACHINE: &str = "--ignore=disk,sync,redis";
 
 /// The findings, which must agree with the exit code.
 fn findings(ctrlers: &str, flags: &[&str]) -> Vec<Value> {

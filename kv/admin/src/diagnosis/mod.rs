@@ -7,6 +7,7 @@ mod data;
 mod machines;
 mod members;
 mod overload;
+mod ports;
 mod reach;
 mod security;
 mod sick;
@@ -83,6 +84,8 @@ pub enum Check {
     Archive,
     /// Servers that refuse work, or keep it waiting for memory
     Overload,
+    /// Members without a Redis port, while others have one
+    Redis,
 }
 
 /// How urgent a finding is.
@@ -133,6 +136,7 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     findings.extend(autopilot::check(survey));
     findings.extend(zones::check(survey));
     findings.extend(overload::check(survey));
+    findings.extend(ports::check(survey));
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
 }
