@@ -110,6 +110,7 @@ pub fn members(group: u64, change: &MemberChange) -> String {
             match goal {
                 Some(Goal::Replace(node)) => format!("replace node {node}, at {at:?}"),
                 Some(Goal::Vote) => format!("add a voter at {at:?}"),
+                Some(Goal::Complete(size)) => format!("add one of {size} voters at {at:?}"),
                 None => format!("add a learner at {at:?}"),
             }
         }

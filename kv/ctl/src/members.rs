@@ -255,7 +255,9 @@ fn role(members: &Members, member: &Member) -> String {
         MemberKind::Voter => "voter".to_owned(),
         MemberKind::Leaving => "leaving".to_owned(),
         MemberKind::Learner(None) => "learner".to_owned(),
-        MemberKind::Learner(Some(Goal::Vote)) => "learner, gets a vote".to_owned(),
+        MemberKind::Learner(Some(Goal::Vote | Goal::Complete(_))) => {
+            "learner, gets a vote".to_owned()
+        }
         MemberKind::Learner(Some(Goal::Replace(old))) => format!("learner, replaces {old}"),
     }
 }

@@ -51,7 +51,8 @@ pub enum MemberKind {
     Voter,
     /// Its vote counts until the change under way is committed.
     Leaving,
-    /// It receives the log and has no vote, until it reaches its goal.
+    /// It receives the log and has no vote, until it reaches its goal. [`Goal::Complete`] is
+    /// reported as [`Goal::Vote`].
     Learner(Option<Goal>),
 }
 

@@ -167,11 +167,11 @@ impl Core {
             return;
         }
         let learners = membership.goals.keys().copied();
-        let next = learners.filter(|learner| self.is_in_step(*learner));
-        let next = next.map(|learner| (learner, membership.joint(membership.voters_with(learner))));
-        let next = next
-            .into_iter()
-            .find(|(_, joint)| self.has_majorities(joint).is_ok());
+        let in_step = Vec::from_iter(learners.filter(|learner| self.is_in_step(*learner)));
+        let next = in_step.iter().find_map(|&learner| {
+            let joint = membership.joint(membership.voters_with(learner, &in_step)?);
+            self.has_majorities(&joint).ok().map(|()| (learner, joint))
+        });
         if let Some((learner, joint)) = next {
             why!(self, "learner {learner} is in step -> let it vote");
             self.append_membership(joint);

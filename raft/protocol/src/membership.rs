@@ -34,6 +34,9 @@ pub enum Goal {
     Vote,
     /// It becomes a voter in place of this one.
     Replace(NodeId),
+    /// It becomes a voter in one step with so many other learners of this goal that the group has
+    /// this number of voters. It waits while too few are in step, or while no voter is missing.
+    Complete(u32),
 }
 
 impl Membership {
@@ -110,14 +113,30 @@ impl Membership {
         self.next.max(highest + 1)
     }
 
-    /// The voters once a learner has reached its goal.
-    pub(crate) fn voters_with(&self, learner: NodeId) -> BTreeMap<NodeId, DiskId> {
-        let mut voters = self.voters.clone();
-        if let Some(Goal::Replace(old)) = self.goals.get(&learner) {
-            voters.remove(old);
+    /// The voters once a learner has reached its goal. `None`: it cannot reach that with the
+    /// learners that are `in_step`, of which it is one.
+    pub(crate) fn voters_with(
+        &self,
+        learner: NodeId,
+        in_step: &[NodeId],
+    ) -> Option<BTreeMap<NodeId, DiskId>> {
+        let (goal, mut voters) = (self.goals.get(&learner)?, self.voters.clone());
+        let mut promoted = vec![learner];
+        match goal {
+            Goal::Vote => {}
+            Goal::Replace(old) => _ = voters.remove(old),
+            Goal::Complete(size) => {
+                let missing = (*size as usize).checked_sub(voters.len() + 1)?;
+                let is_alike =
+                    |other: &NodeId| *other != learner && self.goals.get(other) == Some(goal);
+                let others = Vec::from_iter(in_step.iter().copied().filter(is_alike));
+                promoted.extend_from_slice(others.get(..missing)?);
+            }
         }
-        voters.extend(self.learners.get(&learner).map(|disk| (learner, *disk)));
-        voters
+        for node in promoted {
+            voters.extend(self.learners.get(&node).map(|disk| (node, *disk)));
+        }
+        Some(voters)
     }
 
     /// The joint membership that leads from these voters to others.

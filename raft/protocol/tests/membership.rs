@@ -60,6 +60,51 @@ fn a_group_of_one_grows_to_three_and_shrinks_again() {
     assert_eq!(last, Err(ChangeRefusal::LastVoter));
 }
 
+/// Admits a learner that completes a group of three. Returns the number of voters after that.
+fn complete(cluster: &mut Cluster, disk: DiskId) -> usize {
+    change(cluster, add(disk, Some(Goal::Complete(3)))).expect("it is possible");
+    heartbeats(cluster, 1);
+    cluster.core(1).membership().voters.len()
+}
+
+#[test]
+fn one_voter_becomes_three_in_one_step() {
+    let mut cluster = cluster(1);
+    assert_eq!(complete(&mut cluster, 2), 1);
+    let second = change(&mut cluster, add(3, Some(Goal::Complete(3)))).expect("it is possible");
+    heartbeats(&mut cluster, 1);
+    assert_eq!(voters(&cluster), [1, 2, 3]);
+    // One joint membership, and its end.
+    assert_eq!(cluster.core(1).membership_index(), second.index + 2);
+}
+
+#[test]
+fn a_learner_that_completes_a_group_waits_for_a_second_one_that_answers() {
+    let mut cluster = cluster(1);
+    complete(&mut cluster, 2);
+    cluster.crash(2);
+    heartbeats(&mut cluster, 1);
+    assert_eq!(complete(&mut cluster, 3), 1);
+    // The goal is in the log, so it outlasts the leader's term.
+    cluster.crash(1);
+    cluster.restart(1);
+    heartbeats(&mut cluster, 1);
+    heartbeats(&mut cluster, 1);
+    assert_eq!(complete(&mut cluster, 4), 3);
+    cluster.restart(2);
+    heartbeats(&mut cluster, 1);
+    let membership = cluster.core(1).membership();
+    assert_eq!(Vec::from_iter(membership.voters.keys().copied()), [1, 3, 4]);
+    assert_eq!(Vec::from_iter(membership.learners.keys().copied()), [2]);
+}
+
+#[test]
+fn one_learner_completes_a_group_of_two_and_none_a_group_of_three() {
+    let mut cluster = cluster(2);
+    assert_eq!(complete(&mut cluster, 3), 3);
+    assert_eq!(complete(&mut cluster, 4), 3);
+}
+
 #[test]
 fn a_number_is_never_given_twice() {
     let mut cluster = cluster(3);

@@ -227,6 +227,12 @@ fn golden_bytes_of_a_membership_with_goals() {
 }
 
 #[test]
+fn golden_bytes_of_the_goal_that_completes_a_group() {
+    let bytes = postcard::to_vec(&Goal::Complete(3)).expect("serializes");
+    assert_eq!(hex(&bytes), "0203");
+}
+
+#[test]
 fn random_bytes_do_not_panic() {
     for length in 0..64u8 {
         let bytes: Vec<u8> = (0..length)

@@ -105,6 +105,7 @@ fn members(m: &Membership) -> String {
             None => format!(" learner {learner}"),
             Some(Goal::Vote) => format!(" learner {learner} to vote"),
             Some(Goal::Replace(old)) => format!(" learner {learner} for {old}"),
+            Some(Goal::Complete(size)) => format!(" learner {learner} to complete {size}"),
         };
     }
     text

@@ -3,7 +3,7 @@
 use super::identity_file::IdentityFile;
 use crate::advice;
 use crate::replica::options::Options;
-use raft_api::{Member, MemberKind};
+use raft_api::{Goal, Member, MemberKind};
 use raft_protocol::{Core, DiskId, Index, Membership, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -411,7 +411,11 @@ impl Roster {
             } else if membership.outgoing.contains_key(&node) {
                 MemberKind::Leaving
             } else {
-                MemberKind::Learner(membership.goals.get(&node).copied())
+                // Clients of every release decode the list, to find the controllers.
+                MemberKind::Learner(match membership.goals.get(&node).copied() {
+                    Some(Goal::Complete(_)) => Some(Goal::Vote),
+                    goal => goal,
+                })
             };
             let progress = known.progress.get(&node);
             Member {
