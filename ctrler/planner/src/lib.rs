@@ -18,7 +18,7 @@ mod survey;
 mod watch;
 
 pub use plan::{Plan, Settings, Wait, plan};
-pub use record::{Action, Copy, Decision, Drain, Reason, Record};
+pub use record::{Action, Copy, Decision, Drain, Growth, Reason, Record, Supervision};
 pub use requests::{Request, requests};
 pub use survey::{
     CONTROLLERS, Contact, DiskId, Group, GroupId, Member, NodeId, Role, Server, Shard, ShardId,

@@ -4,15 +4,18 @@ mod balance;
 mod growth;
 mod leaders;
 mod repair;
+mod size;
 
 use crate::record::{Action, Decision, Reason, Record};
 use crate::survey::{CONTROLLERS, DiskId, GroupId, Server, Survey};
 use crate::watch::Watch;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Most decisions of one plan, and most copies under way in a cluster.
 const MOST: usize = 3;
+/// A spare is preferred if it has room for twice the data, and for so many bytes of log.
+const AMPLE: u64 = 64 << 20;
 
 /// What an operator has chosen.
 #[derive(Clone, Copy, Debug)]
@@ -57,10 +60,12 @@ pub enum Wait {
     NoSpare,
     /// Their disks are too small, and would lower the quota.
     SmallDisk,
-    /// They would put more voters into one zone or machine.
+    /// They would put two voters on one machine, or more into one zone than before.
     Crowded,
     /// Their disks have too little free space for the data.
     NoRoom,
+    /// The group has fewer voters than are wanted, and lacks spares on so many further machines.
+    Machines(usize),
 }
 
 /// A plan in the making.
@@ -89,6 +94,7 @@ pub fn plan(survey: &Survey, watch: &Watch, record: &Record, settings: Settings)
     planning.end_copies();
     planning.repair();
     if !survey.is_outage() {
+        planning.reach_size();
         planning.drain_leaders();
         if !survey.builds_differ {
             let was_growing = planning.is_growing();
@@ -144,6 +150,46 @@ impl<'a> Planning<'a> {
         all.retain(|server| self.survey.has_room(server.disk, 0));
         all
     }
+
+    /// Whether a spare has room to spare for a group's data. One that the data just fit into would
+    /// soon be sick itself.
+    fn is_ample(&self, group: GroupId, spare: &Server) -> bool {
+        let data = self.survey.groups.get(&group).map_or(0, |it| it.data_bytes);
+        let bytes = data.saturating_mul(2).saturating_add(AMPLE);
+        self.survey.has_room(spare.disk, bytes)
+    }
+
+    /// Whether a supervised machine has a member or a newcomer of the other program than a group's.
+    /// A machine that keeps both of its spares can stand in for any other.
+    fn is_half_used(&self, group: GroupId, machine: &str) -> bool {
+        let is_other = |id: GroupId| (id == CONTROLLERS) != (group == CONTROLLERS);
+        let has_member = (self.survey.groups.iter()).any(|(id, other)| {
+            is_other(*id) && other.voters().any(|one| one.server.machine == machine)
+        });
+        let has_newcomer =
+            (self.record.newcomers()).any(|(id, one)| is_other(id) && one.machine == machine);
+        self.record.supervision.is_some() && (has_member || has_newcomer)
+    }
+
+    /// The best spare for a group with these voters, from the zone that has the fewest of them.
+    /// Large disks are left for who needs them.
+    fn best<'s>(
+        &self,
+        group: GroupId,
+        spares: Vec<&'s Server>,
+        voters: &[&Server],
+    ) -> Option<&'s Server> {
+        spares.into_iter().min_by_key(|spare| {
+            (
+                voters.iter().filter(|one| one.zone == spare.zone).count(),
+                !self.is_ample(group, spare),
+                is_smaller(spare, voters),
+                !self.is_half_used(group, &spare.machine),
+                spare.capacity,
+                spare.disk,
+            )
+        })
+    }
 }
 
 /// The most of these servers in one zone, and on one machine.
@@ -160,14 +206,19 @@ fn crowding<'a>(servers: impl Iterator<Item = &'a Server> + Clone) -> [usize; 2]
     })
 }
 
-/// The spare that shares least with these voters. Large disks are left for who needs them.
-fn furthest<'a>(spares: Vec<&'a Server>, voters: &[&Server]) -> Option<&'a Server> {
-    spares.into_iter().min_by_key(|spare| {
-        let in_zone = voters.iter().filter(|one| one.zone == spare.zone).count();
-        let on_machine = voters
-            .iter()
-            .filter(|one| one.machine == spare.machine)
-            .count();
-        (in_zone, on_machine, spare.capacity, spare.disk)
-    })
+/// Whether a server is on another machine than each of these.
+fn is_apart(server: &Server, others: &[&Server]) -> bool {
+    others.iter().all(|other| other.machine != server.machine)
+}
+
+/// The number of machines on which these servers run.
+fn machines(servers: &[&Server]) -> usize {
+    BTreeSet::from_iter(servers.iter().map(|one| &one.machine)).len()
+}
+
+/// Whether a server's disk would lower the quota of a group with these voters. Disks that are sold
+/// as equal differ a little.
+fn is_smaller(server: &Server, voters: &[&Server]) -> bool {
+    let least = voters.iter().map(|one| one.capacity - one.capacity / 64);
+    Some(server.capacity) < least.min()
 }

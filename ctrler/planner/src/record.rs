@@ -24,6 +24,10 @@ pub struct Record {
     pub last_group: GroupId,
     /// Controllers that have got another address since an operator has confirmed them.
     pub unconfirmed: usize,
+    /// Set in a cluster whose machines run supervisors. It is stored behind the other fields, and
+    /// only if it is set.
+    #[serde(skip)]
+    pub supervision: Option<Supervision>,
     pub(crate) decisions: u64,
     pub(crate) copies: BTreeMap<GroupId, Copy>,
     /// No disk is assigned twice.
@@ -38,6 +42,23 @@ pub struct Record {
     pub(crate) discarded: Option<Duration>,
     pub(crate) transferred: Option<Duration>,
     pub(crate) moved: BTreeMap<ShardId, Duration>,
+}
+
+/// What a cluster has whose machines run supervisors. The order of fields is a format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Supervision {
+    /// The number of voters to which every group grows.
+    pub voters: u32,
+    growths: BTreeMap<GroupId, Growth>,
+}
+
+/// Servers that get their votes in one step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Growth {
+    /// The number of voters that their group has then.
+    pub voters: u32,
+    /// Which ones. There are too few while one that has failed has no successor.
+    pub servers: Vec<Server>,
 }
 
 /// What is to become of the servers of a machine.
@@ -78,10 +99,14 @@ pub struct Decision {
 pub enum Action {
     /// A server becomes a learner, and then a voter.
     Begin(Copy),
-    /// That has succeeded.
+    /// Its copy or its growth has succeeded.
     Finish,
-    /// That is given up. [`requests`](crate::requests) removes the learner.
+    /// Its copy is given up. [`requests`](crate::requests) removes the learner.
     Abandon,
+    /// These servers become learners, beside those that its growth has already.
+    Grow(Growth),
+    /// This server of its growth is given up. [`requests`](crate::requests) removes the learner.
+    Release(Server),
     /// This spare becomes its first member.
     Found(Server),
     /// It is complete, and joins.
@@ -117,6 +142,8 @@ pub enum Reason {
     Uneven,
     /// A member's disk has been full, hanging or slow for too long.
     Sick,
+    /// The group has fewer voters than are wanted.
+    TooFew,
 }
 
 impl Record {
@@ -139,7 +166,7 @@ impl Record {
                 if reason == Reason::Emptied {
                     self.readmitted.retain(|_, since| at < *since + REST);
                     self.readmitted.insert(copy.server.address.clone(), at);
-                } else if group == CONTROLLERS {
+                } else if group == CONTROLLERS && self.supervision.is_none() {
                     // Also one that is abandoned: it may get its vote before it is removed.
                     self.unconfirmed += 1;
                 }
@@ -147,6 +174,9 @@ impl Record {
             }
             Action::Finish => {
                 self.copies.remove(&group);
+                if let Some(supervision) = &mut self.supervision {
+                    supervision.growths.remove(&group);
+                }
                 self.failures.remove(&group);
                 if self.is_forming(group) {
                     self.forming = Some((group, at));
@@ -154,11 +184,29 @@ impl Record {
             }
             Action::Abandon => {
                 self.copies.remove(&group);
-                let failures = self.failures.remove(&group).unwrap_or(0) + 1;
-                if failures < FAILURES {
-                    self.failures.insert(group, failures);
-                } else {
-                    self.resting.insert(group, at);
+                self.count_failure(group, at);
+            }
+            Action::Grow(more) => {
+                for server in &more.servers {
+                    self.assign(server.disk);
+                }
+                if let Some(supervision) = &mut self.supervision {
+                    let growth = supervision.growths.entry(group).or_default();
+                    growth.voters = more.voters;
+                    growth.servers.extend_from_slice(&more.servers);
+                }
+            }
+            Action::Release(server) => {
+                if let Some(supervision) = &mut self.supervision {
+                    supervision.growths.retain(|_, growth| {
+                        growth.servers.retain(|one| one.disk != server.disk);
+                        !growth.servers.is_empty()
+                    });
+                }
+                // A server that is lost says nothing about the next one, and the group has too few
+                // copies to rest for that.
+                if matches!(reason, Reason::Stuck | Reason::Sick) {
+                    self.count_failure(group, at);
                 }
             }
             Action::Found(server) => {
@@ -182,11 +230,32 @@ impl Record {
         true
     }
 
+    fn count_failure(&mut self, group: GroupId, at: Duration) {
+        let failures = self.failures.remove(&group).unwrap_or(0) + 1;
+        if failures < FAILURES {
+            self.failures.insert(group, failures);
+        } else {
+            self.resting.insert(group, at);
+        }
+    }
+
     fn assign(&mut self, disk: DiskId) {
         if self.assigned.len() == ASSIGNED {
             self.assigned.pop_front();
         }
         self.assigned.push_back(disk);
+    }
+
+    /// Makes every group grow to this number of voters. Supervisors tell their servers where the
+    /// controllers are, so no operator has to confirm those.
+    pub fn supervise(&mut self, voters: u32) {
+        self.supervision.get_or_insert_default().voters = voters;
+        self.unconfirmed = 0;
+    }
+
+    /// The number of voters to which every group grows.
+    pub fn wanted_voters(&self) -> Option<u32> {
+        self.supervision.as_ref().map(|it| it.voters)
     }
 
     /// Lets the groups whose copies have failed try again.
@@ -208,6 +277,33 @@ impl Record {
     /// The copies under way.
     pub fn copies(&self) -> &BTreeMap<GroupId, Copy> {
         &self.copies
+    }
+
+    /// The growth of a group, if one is under way.
+    pub fn growth(&self, group: GroupId) -> Option<&Growth> {
+        self.supervision.as_ref()?.growths.get(&group)
+    }
+
+    pub(crate) fn growths(&self) -> impl Iterator<Item = (&GroupId, &Growth)> {
+        self.supervision.iter().flat_map(|it| &it.growths)
+    }
+
+    /// The servers of all copies and growths, each with its group.
+    pub fn newcomers(&self) -> impl Iterator<Item = (GroupId, &Server)> {
+        let copies = self.copies.iter().map(|(id, copy)| (*id, &copy.server));
+        let growths = self.growths();
+        copies.chain(growths.flat_map(|(id, it)| it.servers.iter().map(move |one| (*id, one))))
+    }
+
+    /// Those of one group.
+    pub fn newcomers_of(&self, group: GroupId) -> impl Iterator<Item = &Server> {
+        let all = self.newcomers();
+        all.filter_map(move |(id, server)| (id == group).then_some(server))
+    }
+
+    /// Whether a copy or a growth of a group is under way.
+    pub(crate) fn is_copying(&self, group: GroupId) -> bool {
+        self.newcomers_of(group).next().is_some()
     }
 
     pub(crate) fn is_forming(&self, group: GroupId) -> bool {

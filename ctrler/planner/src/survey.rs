@@ -156,13 +156,15 @@ impl Group {
         self.voters().find(|one| Some(one.node) == self.leader)
     }
 
+    /// Whether it can admit a learner.
+    pub(crate) fn can_admit(&self) -> bool {
+        self.leader.is_some() && self.is_genuine && !self.is_changing
+    }
+
     /// Whether it can begin a change of its members.
     pub(crate) fn is_at_rest(&self) -> bool {
         let is_joining = |one: &Member| one.role == Role::Joining;
-        self.leader.is_some()
-            && self.is_genuine
-            && !self.is_changing
-            && !self.members.iter().any(is_joining)
+        self.can_admit() && !self.members.iter().any(is_joining)
     }
 
     /// How many more of its voters may fail.
@@ -176,6 +178,11 @@ impl Survey {
     /// Whether a server has room for a copy of so many bytes, as far as that is known.
     pub fn has_room(&self, disk: DiskId, bytes: u64) -> bool {
         self.rooms.get(&disk).is_none_or(|room| *room > bytes)
+    }
+
+    /// Whether the server with this disk answers, and is no member.
+    pub(crate) fn has_spare(&self, disk: DiskId) -> bool {
+        self.spares.iter().any(|spare| spare.server.disk == disk)
     }
 
     /// Whether a voter is sick beside a majority that is well. What ails most of a group would ail

@@ -88,6 +88,14 @@ impl Watch {
                 self.0.insert(disk, absent(disk));
             }
         }
+        for (id, growth) in record.iter().flat_map(|record| record.growths()) {
+            let can_admit = survey.groups.get(id).is_some_and(Group::can_admit);
+            for disk in growth.servers.iter().map(|server| server.disk) {
+                if !self.0.contains_key(&disk) || can_admit {
+                    self.0.insert(disk, absent(disk));
+                }
+            }
+        }
         for group in survey.groups.values() {
             for member in &group.members {
                 let disk = member.server.disk;

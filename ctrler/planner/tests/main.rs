@@ -5,3 +5,4 @@ mod model;
 mod repair;
 mod schedules;
 mod sick;
+mod size;

@@ -29,6 +29,8 @@ pub struct Model {
     pub waits: BTreeMap<GroupId, Wait>,
     /// What each learner replaces, and for how many surveys it has copied.
     learners: BTreeMap<DiskId, (Option<NodeId>, u32)>,
+    /// The number of voters to which each learner of a growth completes its group.
+    completes: BTreeMap<DiskId, u32>,
     last: u64,
 }
 
@@ -64,6 +66,7 @@ impl Model {
             log: Vec::new(),
             waits: BTreeMap::new(),
             learners: BTreeMap::new(),
+            completes: BTreeMap::new(),
             last: 0,
         };
         model.record.last_group = groups;
@@ -131,11 +134,14 @@ impl Model {
 
     pub fn kill_copies(&mut self) {
         self.down
-            .extend(self.record.copies().values().map(|copy| copy.server.disk));
+            .extend(self.record.newcomers().map(|(_, new)| new.disk));
     }
 
     pub fn empty(&mut self, group: GroupId, rank: usize) {
-        let old = self.voter(group, rank);
+        self.empty_server(self.voter(group, rank));
+    }
+
+    pub fn empty_server(&mut self, old: Server) {
         let disk = self.server("").disk;
         self.down.insert(old.disk);
         self.emptied.insert(old.disk, Server { disk, ..old });
@@ -208,6 +214,7 @@ impl Model {
     pub fn step(&mut self, elapsed: Duration) {
         self.cluster.now += elapsed;
         self.elect_and_promote();
+        self.complete();
         if self.cluster.groups[&CONTROLLERS].leader.is_none() {
             self.watch = Watch::default();
             return;
@@ -237,9 +244,12 @@ impl Model {
             return false;
         }
         assert!(self.record.copies().len() <= 3, "too many copies");
-        if let Some(disk) = assigned(&decision) {
+        for disk in assigned(&decision) {
             assert!(!had_copy, "two changes in group {id}");
-            let is_new = self.log.iter().all(|other| assigned(other) != Some(disk));
+            let is_new = self
+                .log
+                .iter()
+                .all(|other| !assigned(other).contains(&disk));
             assert!(is_new, "disk {disk} is assigned twice");
         }
         match &decision.action {
@@ -256,6 +266,7 @@ impl Model {
                 }
             }
             Action::Begin(_) | Action::Finish | Action::Abandon => {}
+            Action::Grow(_) | Action::Release(_) => {}
         }
         self.log.push(decision);
         true
@@ -276,7 +287,7 @@ impl Model {
                 let is_decided = self
                     .log
                     .iter()
-                    .any(|one| assigned(one) == Some(server.disk));
+                    .any(|one| assigned(one).contains(&server.disk));
                 assert!(is_decided, "a request without a decision");
                 if seen != group.membership || self.down.contains(&server.disk) {
                     return;
@@ -285,13 +296,48 @@ impl Model {
                 self.cluster.spares.retain(|spare| spare.server != server);
                 self.learners.insert(server.disk, (replaces, 0));
             }
+            Request::Grow(server, voters, seen) => {
+                if seen != group.membership || self.down.contains(&server.disk) {
+                    return;
+                }
+                group.members.push(member(&server, Role::Joining));
+                self.cluster.spares.retain(|spare| spare.server != server);
+                self.completes.insert(server.disk, voters);
+            }
             Request::RemoveLearner(node) => {
+                // The empty disk at its address is no longer hidden by a member.
+                let learner = group.members.iter().find(|one| one.node == node);
+                let learner = learner.filter(|one| self.completes.contains_key(&one.server.disk));
+                if let Some(server) = learner.and_then(|one| self.emptied.get(&one.server.disk)) {
+                    self.cluster.spares.push(Spare {
+                        server: server.clone(),
+                        is_controller: id == CONTROLLERS,
+                    });
+                }
                 group
                     .members
                     .retain(|one| one.node != node || one.role == Role::Voter);
             }
         }
         group.membership.1 += 1;
+    }
+
+    /// Promotes the learners of a growth, when all that are missing are in step.
+    fn complete(&mut self) {
+        let (down, copied) = (&self.down, &self.cluster.copied);
+        for group in self.cluster.groups.values_mut() {
+            let (voters, is_led) = (group.voters().count(), group.leader.is_some());
+            let in_step = Vec::from_iter(group.members.iter_mut().filter(|one| {
+                let disk = &one.server.disk;
+                let works = !down.contains(disk) && !copied.contains_key(disk);
+                one.role == Role::Joining && self.completes.contains_key(disk) && works
+            }));
+            let size = in_step.first().map(|one| self.completes[&one.server.disk]);
+            if is_led && size == Some((voters + in_step.len()) as u32) {
+                in_step.into_iter().for_each(|one| one.role = Role::Voter);
+                group.membership.1 += 1;
+            }
+        }
     }
 
     fn elect_and_promote(&mut self) {
@@ -307,6 +353,7 @@ impl Model {
                 .members
                 .iter()
                 .filter(is_up)
+                .filter(|one| self.learners.contains_key(&one.server.disk))
                 .find(|one| one.role == Role::Joining);
             let Some(Member { node, server, .. }) =
                 joining.filter(|_| group.leader.is_some()).cloned()
@@ -341,9 +388,10 @@ fn member(server: &Server, role: Role) -> Member {
     }
 }
 
-fn assigned(decision: &Decision) -> Option<DiskId> {
+fn assigned(decision: &Decision) -> Vec<DiskId> {
     match &decision.action {
-        Action::Begin(Copy { server, .. }) | Action::Found(server) => Some(server.disk),
-        _ => None,
+        Action::Begin(Copy { server, .. }) | Action::Found(server) => vec![server.disk],
+        Action::Grow(growth) => growth.servers.iter().map(|one| one.disk).collect(),
+        _ => Vec::new(),
     }
 }

@@ -280,6 +280,43 @@ fn a_new_group_spans_the_zones_and_waits_for_the_end_of_an_upgrade() {
 }
 
 #[test]
+fn a_new_group_has_each_voter_on_another_machine() {
+    let mut model = Model::new(1, &[], &[]);
+    for (zone, machine) in [("a", "d"), ("b", "d"), ("c", "e")] {
+        model.spare(zone, false).machine = machine.into();
+    }
+    model.settings.keeps = Some(0);
+    model.run(2 * MINUTE);
+    assert_eq!((model.log.len(), model.waits[&2]), (0, Wait::Crowded));
+    // The third machine fails after the group has begun.
+    let third = model.spare("c", false).disk;
+    while model.record.forming().is_none() {
+        model.run(1);
+    }
+    model.down.insert(third);
+    model.run(MINUTE);
+    let voters = model.group(2).members.len();
+    assert_eq!((voters, model.waits[&2]), (2, Wait::Crowded));
+    model.revive();
+    model.run(2 * MINUTE);
+    assert_eq!(model.voter(2, 2).disk, third);
+}
+
+#[test]
+fn a_repair_adds_no_voter_beside_another_although_two_share_a_machine() {
+    let mut model = Model::new(2, &[], &[]);
+    let machine = model.voter(1, 0).machine;
+    model.group(1).members[1].server.machine = machine.clone();
+    model.spare("b", false).machine = machine;
+    model.kill(1, 1);
+    model.run(2 * MINUTE);
+    assert_eq!((model.copies(), model.waits[&1]), (0, Wait::Crowded));
+    model.empty(1, 1);
+    model.run(MINUTE);
+    assert!(model.is_whole(1));
+}
+
+#[test]
 fn a_new_group_leaves_the_spare_that_a_resting_group_needs() {
     let mut model = Model::new(1, &["a", "a", "a", "b", "c"], &[]);
     model.kill(1, 0);

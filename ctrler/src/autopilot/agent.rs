@@ -1,10 +1,10 @@
 //! What the leader of a group does for the autopilot. Each request may come late, and again.
 
-use super::Request;
+use super::{Request, SUPERVISION_LEVEL};
 use crate::access::audit;
 use bytes::Bytes;
 use ctrler_client::leader::Reply;
-use ctrler_planner::Copy;
+use ctrler_planner::{Copy, Server};
 use raft::protocol::Goal;
 use raft::{Machine, Replica};
 use raft_api::MemberChange;
@@ -21,6 +21,8 @@ pub enum Change {
     RemoveLearner(u64),
     /// Hands over to a member, if the term is still this one.
     Transfer(u64, u64),
+    /// Like [`Change::Admit`], for a learner that completes the group to this number of voters.
+    Grow(Server, u32, (u64, u64)),
 }
 
 fn goal(copy: &Copy) -> Goal {
@@ -34,6 +36,10 @@ impl Change {
                 let (address, goal) = (Some(copy.server.address.clone()), Some(goal(copy)));
                 audit::members(group, &MemberChange::Add { address, goal })
             }
+            Change::Grow(server, voters, _) => {
+                let (address, goal) = (Some(server.address.clone()), Some(Goal::Complete(*voters)));
+                audit::members(group, &MemberChange::Add { address, goal })
+            }
             Change::RemoveLearner(node) => audit::members(group, &MemberChange::Remove(*node)),
             Change::Transfer(to, _) => audit::transfer(group, Some(*to)),
         }
@@ -44,6 +50,15 @@ impl Change {
             _ if replica.setup().0.group != group => Err("a member of another group".into()),
             Change::Admit(copy, seen) => {
                 let (goal, server) = (goal(&copy), copy.server);
+                let admitted = replica.admit(server.disk, server.address, goal, seen).await;
+                admitted.map_err(|error| error.to_string())
+            }
+            // A member of an earlier release could not read that goal in the log.
+            Change::Grow(..) if replica.level() < SUPERVISION_LEVEL => Err(format!(
+                "the group has not reached feature level {SUPERVISION_LEVEL} yet"
+            )),
+            Change::Grow(server, voters, seen) => {
+                let goal = Goal::Complete(voters);
                 let admitted = replica.admit(server.disk, server.address, goal, seen).await;
                 admitted.map_err(|error| error.to_string())
             }

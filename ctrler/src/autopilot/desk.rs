@@ -3,13 +3,17 @@
 
 use super::spare::Assignment;
 use super::state::State;
-use super::{Draining, Entry, Mode, Order, Outlook, Overview, Request, Spare, words};
-use crate::machine::{CommandV1, Controller, Placement, Stored, Update, autopilot_query};
+use super::{
+    Draining, Entry, Mode, Order, Outlook, Overview, Request, SUPERVISION_LEVEL, Spare, words,
+};
+use crate::machine::{
+    CommandV1, Controller, LEVEL_QUERY, Placement, Stored, Update, autopilot_query,
+};
 use crate::server::leading::{self, commit};
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
 use ctrler_client::leader::{Refusal, Reply};
-use ctrler_planner::{DiskId, Drain, Server};
+use ctrler_planner::{CONTROLLERS, DiskId, Drain, Server};
 use raft::Replica;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -36,6 +40,10 @@ pub(super) struct Found {
     pub(super) full: Vec<DiskId>,
     /// For each drain, the groups that are not done with it.
     pub(super) drains: BTreeMap<String, (Drain, Vec<GroupId>)>,
+    /// The groups that have a leader.
+    pub(super) led: Vec<GroupId>,
+    /// The groups that have fewer voters than are wanted. They take spares that are not steady.
+    pub(super) short: Vec<GroupId>,
 }
 
 /// The state, as it was read.
@@ -82,7 +90,7 @@ impl Desk {
         let newer = || Reply::Invalid("a newer build has stored the autopilot's state".into());
         let state = match stored.state.is_empty() {
             true => State::default(),
-            false => decode_versioned(&stored.state).ok_or_else(newer)?,
+            false => State::from_bytes(&stored.state).ok_or_else(newer)?,
         };
         Ok(Read {
             state,
@@ -105,7 +113,7 @@ impl Desk {
         let update = Update {
             after: read.updates,
             places: read.state.settings.mode == Mode::On,
-            state: encode_versioned(&read.state),
+            state: read.state.to_bytes(),
             entries: entries.iter().map(encode_versioned).collect(),
             placement,
         };
@@ -127,6 +135,20 @@ impl Desk {
     }
 
     async fn obey(&self, number: u64, order: &Order, by: &str) -> Result<(), Refusal> {
+        if matches!(order, Order::Supervise(_)) {
+            let query = Bytes::from_static(LEVEL_QUERY);
+            let level: Option<u32> = leading::read(&self.replica, query).await?;
+            match level {
+                None => return Err(Reply::Busy),
+                Some(level) if level < SUPERVISION_LEVEL => {
+                    return Err(Reply::Invalid(format!(
+                        "the cluster has feature level {level}, and supervised machines need \
+                         {SUPERVISION_LEVEL}: run `kvctl upgrade finish`"
+                    )));
+                }
+                Some(_) => {}
+            }
+        }
         let mut read = self.read(0).await?;
         let spares = Vec::from_iter(self.offers().into_iter().map(|(spare, _)| spare.machine));
         match read.state.obey(number, order, read.now, &spares) {
@@ -140,14 +162,13 @@ impl Desk {
         let State {
             record, founder, ..
         } = self.read(0).await?.state;
-        let mut copies = record.copies().iter();
-        let copy = copies.find(|(_, copy)| copy.server.disk == server.disk);
+        let copy = record.newcomers().find(|(_, new)| new.disk == server.disk);
         let founded = record.forming().filter(|_| founder == Some(server.disk));
         let mut offers = lock(&self.offers);
         offers.remove(&server.address);
         let names = server.address.len() + server.zone.len() + server.machine.len();
         Ok(match (copy, founded) {
-            (Some((group, _)), _) => Assignment::Member(*group),
+            (Some((group, _)), _) => Assignment::Member(group),
             (None, Some(group)) => Assignment::Founder(group),
             _ if record.is_assigned(server.disk) => Assignment::Spent,
             _ if offers.len() >= MAX_SPARES || names > MAX_NAMES => {
@@ -180,13 +201,16 @@ impl Desk {
         let drains = Vec::from_iter(record.drains.iter().filter_map(draining));
         let spare = |(server, is_controller): (Server, bool)| {
             let mut members = state.servers.values().flatten();
+            let is_needed = (found.short.iter()).any(|id| (*id == CONTROLLERS) == is_controller);
             let obstacle = match found.spares.get(&server.disk) {
                 _ if state.settings.mode == Mode::Off => Some("the autopilot is off"),
                 _ if drains.iter().any(|of| of.machine == server.machine) => Some("drained"),
                 _ if members.any(|one| one.address == server.address) => Some("a member's address"),
                 None => Some("not reached at its address"),
                 _ if found.full.contains(&server.disk) => Some("too little free space"),
-                Some(is_steady) => (!is_steady).then_some("watched for less than a minute"),
+                Some(is_steady) => {
+                    (!*is_steady && !is_needed).then_some("watched for less than a minute")
+                }
             };
             Spare {
                 server,
@@ -194,13 +218,18 @@ impl Desk {
                 obstacle: obstacle.map(str::to_owned),
             }
         };
-        let copies = record.copies().iter();
+        // The first member of a new group has its assignment too, and is a member when it leads.
+        let founder = record.forming().filter(|id| !found.led.contains(id));
+        let founder = founder.and_then(|id| match state.servers.get(&id)?.as_slice() {
+            [only] => Some((id, only)),
+            _ => None,
+        });
+        let copies = record.newcomers().chain(founder);
+        let copies = Vec::from_iter(copies.map(|(id, new)| (id, new.address.clone())));
         Ok(Overview {
             settings: state.settings,
             spares: offers.into_iter().map(spare).collect(),
-            copies: copies
-                .map(|(id, copy)| (*id, copy.server.address.clone()))
-                .collect(),
+            copies,
             drains,
             wanted_groups: record.wanted_groups,
             forming: record.forming(),

@@ -32,6 +32,9 @@ use std::time::Duration;
 /// The channel of a server's port that takes [`Request`]s.
 pub const CHANNEL: u8 = 8;
 
+/// The feature level from which [`Order::Supervise`] is taken, and groups grow by it.
+pub const SUPERVISION_LEVEL: u32 = 6;
+
 /// A call on [`CHANNEL`]. The order of variants and fields is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {

@@ -13,7 +13,7 @@ pub struct Overview {
     pub settings: Settings,
     /// The servers that have lately asked for a group.
     pub spares: Vec<Spare>,
-    /// The groups that get a new member, each with its address.
+    /// The servers that were given to a group and have no vote yet: the group, and the address.
     pub copies: Vec<(GroupId, String)>,
     /// The machines that are drained.
     pub drains: Vec<Draining>,

@@ -113,10 +113,12 @@ impl<'a> Pilot<'a> {
             .groups
             .values()
             .filter(|of| of.has_joined && !of.is_changing);
+        let wanted = record.wanted_voters().map(|voters| voters as usize);
         let settings = planner::Settings {
             replace_after: chosen.replace_after,
             replicas: joined
                 .map(|of| of.voters().count())
+                .chain(wanted)
                 .max()
                 .unwrap_or(REPLICAS),
             grows: chosen.grows,
@@ -235,6 +237,9 @@ impl<'a> Pilot<'a> {
         for (id, request) in planner::requests(survey, &read.state.record) {
             changes.push(match request {
                 planner::Request::Add(copy, seen) => (id, Change::Admit(copy, seen)),
+                planner::Request::Grow(server, voters, seen) => {
+                    (id, Change::Grow(server, voters, seen))
+                }
                 planner::Request::RemoveLearner(node) => (id, Change::RemoveLearner(node)),
             });
         }
@@ -308,7 +313,14 @@ impl<'a> Pilot<'a> {
                 (*drain, groups.map(|(id, _)| *id).collect()),
             )
         };
+        let wanted = record.wanted_voters().unwrap_or(0) as usize;
+        let led = (survey.groups.iter()).filter(|(_, group)| group.leader.is_some());
+        let short = led.clone().filter(|(id, group)| {
+            group.voters().count() < wanted && record.forming() != Some(**id)
+        });
         Found {
+            led: led.map(|(id, _)| *id).collect(),
+            short: short.map(|(id, _)| *id).collect(),
             outlook: Outlook {
                 missing,
                 waits: waits.collect(),

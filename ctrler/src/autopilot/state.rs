@@ -1,14 +1,18 @@
 //! What the controllers store for the autopilot, and how orders change it. The order of variants
 //! and fields is a format.
 
+use bytes::Bytes;
 use ctrler_client::config::{GroupId, MAX_GROUPS};
-use ctrler_planner::{DiskId, Drain, Record, Server};
+use ctrler_planner::{DiskId, Drain, Record, Server, Supervision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+use world::codec::{decode, encode};
 
 /// Orders whose numbers are kept, so that a repeated one has no effect.
 const ORDERS: usize = 64;
+/// Most voters that can be wanted for a group.
+const MAX_VOTERS: u32 = 7;
 
 /// What the autopilot may do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +69,11 @@ pub enum Order {
     NoGroups,
     /// Servers and clients have been given the present addresses of the controllers.
     Confirm,
+    /// The machines run supervisors, and every group is to have so many voters: groups and the
+    /// controllers grow to that number, and nobody has to confirm the controllers' addresses. An
+    /// autopilot that has never had an order is turned on, with [`Settings::grows`]. A repetition
+    /// has no effect.
+    Supervise(u32),
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -78,6 +87,14 @@ pub(super) struct State {
     /// The first member of the last new group.
     pub(super) founder: Option<DiskId>,
     orders: VecDeque<u64>,
+}
+
+/// A [`State`] as it is stored. The first byte is the version.
+#[derive(Serialize, Deserialize)]
+enum Versioned<S> {
+    V1(S),
+    /// From [`SUPERVISION_LEVEL`](super::SUPERVISION_LEVEL) on.
+    V2(S, Supervision),
 }
 
 impl Default for Settings {
@@ -103,6 +120,24 @@ impl Mode {
 }
 
 impl State {
+    pub(super) fn to_bytes(&self) -> Bytes {
+        encode(&match self.record.supervision.clone() {
+            None => Versioned::V1(self),
+            Some(supervision) => Versioned::V2(self, supervision),
+        })
+    }
+
+    /// `None`: a newer build has stored it.
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<State> {
+        Some(match decode::<Versioned<State>>(bytes)? {
+            Versioned::V1(state) => state,
+            Versioned::V2(mut state, supervision) => {
+                state.record.supervision = Some(supervision);
+                state
+            }
+        })
+    }
+
     /// Carries out an order at a log time. False: there is nothing to store. `spares`: the machines
     /// of those.
     pub(super) fn obey(
@@ -113,8 +148,12 @@ impl State {
         spares: &[String],
     ) -> Result<bool, String> {
         let is_set = !self.orders.is_empty();
-        if self.orders.contains(&number) || is_set && matches!(order, Order::Tune(t) if t.if_unset)
-        {
+        let holds_already = match order {
+            Order::Tune(tuning) => is_set && tuning.if_unset,
+            Order::Supervise(voters) => self.record.wanted_voters() == Some(*voters),
+            _ => false,
+        };
+        if holds_already || self.orders.contains(&number) {
             return Ok(false);
         }
         let (settings, record) = (&mut self.settings, &mut self.record);
@@ -166,6 +205,17 @@ impl State {
             }
             Order::NoGroups => record.wanted_groups = 0,
             Order::Confirm => record.unconfirmed = 0,
+            Order::Supervise(voters) if voters.is_multiple_of(2) || *voters > MAX_VOTERS => {
+                return Err(format!(
+                    "{voters} voters: expected an odd number up to {MAX_VOTERS}"
+                ));
+            }
+            Order::Supervise(voters) => {
+                record.supervise(*voters);
+                if !is_set {
+                    (settings.mode, settings.grows) = (Mode::On, true);
+                }
+            }
         }
         if self.orders.len() == ORDERS {
             self.orders.pop_front();
@@ -178,7 +228,6 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use world::codec::encode_versioned;
 
     fn tune(mode: Mode, if_unset: bool) -> Order {
         Order::Tune(Tuning {
@@ -225,7 +274,7 @@ mod tests {
                 after += 1;
             }
             if group % 1500 == 0 {
-                sizes.push(encode_versioned(&state).len());
+                sizes.push(state.to_bytes().len());
             }
         }
         assert_eq!(sizes[0], sizes[1]);
@@ -257,6 +306,29 @@ mod tests {
             &[1, 1, 1, 5, 1, b'a', 1, b'z', 1, b'm', 6],
             &[1, 1, b's', 8, 0, 3, 1, 2, 3],
         ];
-        assert_eq!(encode_versioned(&state), parts.concat());
+        assert_eq!(state.to_bytes(), parts.concat());
+
+        let supervised = state.obey(4, &Order::Supervise(3), Duration::ZERO, &[]);
+        assert_eq!(supervised, Ok(true));
+        let bytes = state.to_bytes();
+        assert_eq!(bytes[0], 1);
+        assert!(bytes.ends_with(&[4, 1, 2, 3, 4, 3, 0]));
+        let read = State::from_bytes(&bytes).expect("it is known");
+        assert_eq!(read.record.wanted_voters(), Some(3));
+    }
+
+    #[test]
+    fn supervisors_turn_the_autopilot_on_once_and_do_not_undo_an_operator() {
+        let obey = |state: &mut State, number: u64, order: Order| {
+            state.obey(number, &order, Duration::ZERO, &[])
+        };
+        let mut state = State::default();
+        assert!(obey(&mut state, 1, Order::Supervise(2)).is_err());
+        assert_eq!(obey(&mut state, 2, Order::Supervise(3)), Ok(true));
+        assert!(state.settings.mode == Mode::On && state.settings.grows);
+        assert_eq!(obey(&mut state, 3, tune(Mode::Off, false)), Ok(true));
+        assert_eq!(obey(&mut state, 4, Order::Supervise(3)), Ok(false));
+        assert_eq!(obey(&mut state, 5, Order::Supervise(5)), Ok(true));
+        assert_eq!(state.settings.mode, Mode::Off);
     }
 }

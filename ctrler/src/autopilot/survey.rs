@@ -75,13 +75,13 @@ impl Round {
     /// Where the members of a group were last known to be.
     pub(super) fn addresses(&self, state: &State, id: GroupId) -> BTreeSet<String> {
         let registered = state.servers.get(&id).into_iter().flatten();
-        let copy = state.record.copies().get(&id).map(|copy| &copy.server);
+        let newcomers = state.record.newcomers_of(id);
         let recorded = self
             .records
             .get(&id)
             .into_iter()
             .flat_map(|of| &of.group.servers);
-        let known = registered.chain(copy).map(|server| &server.address);
+        let known = registered.chain(newcomers).map(|server| &server.address);
         known.chain(recorded).cloned().collect()
     }
 
@@ -104,9 +104,9 @@ impl Round {
         let taken = BTreeSet::from_iter(members.map(|member| &member.server.address));
         let spares = self.sights.iter().filter(|(address, sight)| {
             // One that has its group may wait for a long time until that can admit it.
-            let mut copies = state.record.copies().values();
+            let mut newcomers = state.record.newcomers();
             let waits =
-                sight.group.is_none() || copies.any(|of| of.server.disk == sight.server.disk);
+                sight.group.is_none() || newcomers.any(|(_, new)| new.disk == sight.server.disk);
             waits && sight.server.address == **address && !taken.contains(address)
         });
         let spares = spares.map(|(_, sight)| Spare {
@@ -210,8 +210,8 @@ impl Round {
         let address = of.address.as_deref().unwrap_or_default();
         let there = self.sights.get(address);
         let own = there.filter(|sight| sight.server.disk == of.disk);
-        let copy = state.record.copies().get(&id).map(|copy| &copy.server);
-        let mut known = state.servers.get(&id).into_iter().flatten().chain(copy);
+        let registered = state.servers.get(&id).into_iter().flatten();
+        let mut known = registered.chain(state.record.newcomers_of(id));
         let known = known.find(|server| server.disk == of.disk);
         let mut server = (own.map(|sight| &sight.server).or(known).cloned())
             .unwrap_or_else(|| unknown(of.disk, address));

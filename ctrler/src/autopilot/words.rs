@@ -28,6 +28,7 @@ pub(super) fn order(order: &Order) -> String {
         Order::AddGroups(count) => format!("add {count} groups"),
         Order::NoGroups => "add no more groups".into(),
         Order::Confirm => "confirm the addresses of the controllers".into(),
+        Order::Supervise(voters) => format!("keep {voters} voters in every group"),
     }
 }
 
@@ -63,8 +64,16 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
             (Some(old), new) => ("replace", format!("replace {} by {new}", member(old))),
             (None, new) => ("add", format!("add {new}")),
         },
-        Action::Finish => ("finish", format!("{copy} has the data and a vote")),
+        Action::Finish => match record.growth(group) {
+            Some(growth) => ("finish", format!("{} members have a vote", growth.voters)),
+            None => ("finish", format!("{copy} has the data and a vote")),
+        },
         Action::Abandon => ("abandon", format!("give up {copy}")),
+        Action::Grow(growth) => {
+            let new = Vec::from_iter(growth.servers.iter().map(|one| one.address.as_str()));
+            ("grow", format!("add {}", new.join(" and ")))
+        }
+        Action::Release(learner) => ("abandon", format!("give up {}", learner.address)),
         Action::Found(first) => ("found", format!("begin with {}", first.address)),
         Action::Join => ("join", "it is complete, and joins".into()),
         Action::Discard => ("discard", "give the new group up".into()),
@@ -84,6 +93,7 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
         Action::Begin(new) => (survey.groups.get(&group))
             .and_then(|of| of.voters().find(|one| Some(one.node) == new.replaces))
             .map(|one| one.server.disk),
+        Action::Release(learner) => Some(learner.disk),
         _ => record.copies().get(&group).map(|copy| copy.server.disk),
     };
     let sick = sick.and_then(|disk| survey.sick.get(&disk).copied());
@@ -96,6 +106,7 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
         (Reason::Asked, _) => ("asked", ", because a group was asked for"),
         (Reason::Full, _) => ("full", ", because the quotas are nearly used up"),
         (Reason::Surplus, _) => ("surplus", ", because there are spares left over"),
+        (Reason::TooFew, _) => ("too-few", ", because there are too few copies"),
         (Reason::Next, _) => ("next", ""),
         (Reason::Stuck, _) => ("stuck", ", because it cannot finish"),
         (Reason::Uneven, Action::Transfer(_)) => ("uneven", ", to spread the leaders"),
@@ -116,6 +127,7 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
 }
 
 pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
+    let growing;
     let (cause, text) = match wait {
         Wait::Outage => ("outage", "over a third of all members are not heard"),
         Wait::NoMajority => ("no-majority", "a majority of its members is not heard"),
@@ -142,8 +154,20 @@ pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
         ),
         Wait::Crowded => (
             "crowded",
-            "a spare would put more members in one zone or machine",
+            "the spares would put two of its members on one machine, or more in one zone",
         ),
+        Wait::Machines(lacking) => {
+            let voters = survey.groups.get(&group).map(|of| of.voters().count());
+            let has = match voters.unwrap_or(0) {
+                1 => "it has one copy, which becomes three in one step".to_owned(),
+                voters => format!("it has only {voters} copies"),
+            };
+            growing = match lacking {
+                1 => format!("{has}: it needs a spare on one more machine"),
+                _ => format!("{has}: it needs spares on {lacking} more machines"),
+            };
+            ("few-machines", growing.as_str())
+        }
     };
     // Somebody who starts a spare needs to know where.
     let mut voters = survey

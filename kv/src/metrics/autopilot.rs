@@ -29,7 +29,7 @@ pub(super) fn add(sheet: &mut Sheet, overview: Option<Overview>) {
     sheet
         .gauge(
             "holdfast_autopilot_copies",
-            "Groups that are getting a new member.",
+            "Servers that are becoming members of a group.",
         )
         .whole(&[], overview.copies.len());
     let mut causes = BTreeMap::from([("no-spare", 0)]);

@@ -204,7 +204,7 @@ impl Planning<'_> {
             && group.is_at_rest()
             // For that minute, a new leader has measured the load too.
             && group.voters().all(|one| self.watch.is_steady(one.server.disk))
-            && !self.record.copies.contains_key(&id)
+            && !self.record.is_copying(id)
     }
 
     /// Those that a group may give away.

@@ -1,6 +1,6 @@
 //! Forms a new group. It begins as one spare: a bootstrap of three waits for ever if one dies.
 
-use super::{Planning, Wait, furthest};
+use super::{Planning, Wait, is_apart, machines};
 use crate::record::{Action, Copy, REST, Reason};
 use crate::survey::{GroupId, Member, Server};
 use std::time::Duration;
@@ -55,10 +55,12 @@ impl<'a> Planning<'a> {
         let is_full = is_known && quota > 0 && used >= quota / 100 * FULL;
         let spares = self.unneeded(id);
         let is_surplus = |kept| spares.len() >= self.settings.replicas + kept;
-        // Unasked, it leaves a spare for a repair.
+        // Unasked, it leaves a spare for a repair. Supervised machines need none: three more of
+        // them make a group.
+        let for_repair = usize::from(self.record.supervision.is_none());
         let (reason, kept) = match self.record.wanted_groups {
             0 if self.settings.keeps.is_some_and(is_surplus) => (Reason::Surplus, 0),
-            0 if self.settings.grows && is_full => (Reason::Full, 1),
+            0 if self.settings.grows && is_full => (Reason::Full, for_repair),
             0 => return,
             _ => (Reason::Asked, 0),
         };
@@ -66,7 +68,9 @@ impl<'a> Planning<'a> {
             self.plan.waits.insert(id, Wait::Resting);
         } else if spares.len() < self.settings.replicas + kept {
             self.plan.waits.insert(id, Wait::NoSpare);
-        } else if let Some(first) = furthest(spares, &[]) {
+        } else if machines(&spares) < self.settings.replicas {
+            self.plan.waits.insert(id, Wait::Crowded);
+        } else if let Some(first) = self.best(id, spares, &[]) {
             self.decide(id, Action::Found(first.clone()), reason);
         }
     }
@@ -81,9 +85,10 @@ impl<'a> Planning<'a> {
         let action = if voters.len() >= self.settings.replicas {
             Action::Join
         } else {
-            let server = furthest(self.unneeded(id), &voters)
-                .ok_or(Wait::NoSpare)?
-                .clone();
+            let mut spares = self.unneeded(id);
+            spares.first().ok_or(Wait::NoSpare)?;
+            spares.retain(|spare| is_apart(spare, &voters));
+            let server = self.best(id, spares, &voters).ok_or(Wait::Crowded)?.clone();
             Action::Begin(Copy {
                 server,
                 replaces: None,

@@ -40,8 +40,7 @@ impl<'a> Planning<'a> {
     /// snapshot anew, and a machine that flaps would attract leaders.
     fn transfers(&self) -> Vec<(GroupId, &'a Member, &'a Member)> {
         let transfer = |(id, group): (&GroupId, &'a Group)| {
-            let is_free =
-                group.is_at_rest() && !group.is_busy && !self.record.copies.contains_key(id);
+            let is_free = group.is_at_rest() && !group.is_busy && !self.record.is_copying(*id);
             let from = group.leading().filter(|_| is_free)?;
             let is_steady = |one: &Member| self.watch.is_steady(one.server.disk);
             // In a rolling reboot, the others have just started.

@@ -1,11 +1,8 @@
 //! Replaces voters that are gone, sick, emptied or drained.
 
-use super::{MOST, Planning, Wait, crowding, furthest};
+use super::{MOST, Planning, Wait, crowding, is_apart, is_smaller};
 use crate::record::{Action, Copy, Drain, REST, Reason};
 use crate::survey::{CONTROLLERS, Contact, Group, GroupId, Member, Role, Server};
-
-/// A spare is preferred if it has room for twice the data, and for so many bytes of log.
-const AMPLE: u64 = 64 << 20;
 
 impl Planning<'_> {
     /// A copy goes on although its voter has returned. Or one that flaps would use up all spares.
@@ -21,7 +18,7 @@ impl Planning<'_> {
                 self.decide(id, Action::Finish, Reason::Next);
             } else if self.watch.is_gone(server.disk, self.settings.replace_after) {
                 // The leader does not reach it, or an operator has removed it.
-                let answers = (self.survey.spares.iter()).any(|it| it.server.disk == server.disk);
+                let answers = self.survey.has_spare(server.disk);
                 let reason = if answers { Reason::Stuck } else { Reason::Gone };
                 self.decide(id, Action::Abandon, reason);
             } else if !has_place || role == Some(Role::Learner) {
@@ -42,7 +39,7 @@ impl Planning<'_> {
                 self.plan.waits.insert(*id, Wait::Outage);
             } else if group.margin() < 0 && !self.record.is_forming(*id) {
                 self.plan.waits.insert(*id, Wait::NoMajority);
-            } else if !self.survey.is_outage() && !self.record.copies.contains_key(id) {
+            } else if !self.survey.is_outage() && !self.record.is_copying(*id) {
                 let all = group
                     .voters()
                     .filter_map(|one| Some((*id, group, one, self.need(one)?)));
@@ -99,7 +96,7 @@ impl Planning<'_> {
 
     /// Whether a group may begin a copy.
     pub(super) fn may_copy(&self, id: GroupId, group: &Group) -> Result<(), Wait> {
-        if !group.is_at_rest() || self.record.copies.contains_key(&id) {
+        if !group.is_at_rest() || self.record.is_copying(id) {
             Err(Wait::Unsettled)
         } else if self.is_within(REST, self.record.resting.get(&id).copied()) {
             Err(Wait::Resting)
@@ -121,9 +118,11 @@ impl Planning<'_> {
             return Err(Wait::Maintenance);
         }
         let voters = group.voters().map(|one| &one.server);
+        let is_supervised = self.record.supervision.is_some();
         let mut spares = match &voter.contact {
             Contact::Emptied(empty) if reason == Reason::Emptied => vec![empty],
             _ if id == CONTROLLERS
+                && !is_supervised
                 && 2 * (self.record.unconfirmed + 1) >= voters.clone().count() =>
             {
                 return Err(Wait::Unconfirmed);
@@ -135,10 +134,11 @@ impl Planning<'_> {
             spares.first().map(drop).ok_or(otherwise)
         };
         keep(&|_| true, Wait::NoSpare)?;
-        // Disks that are sold as equal differ a little.
-        let least = voters.clone().map(|one| one.capacity - one.capacity / 64);
-        let least = least.min();
-        keep(&|spare| Some(spare.capacity) >= least, Wait::SmallDisk)?;
+        // Supervised machines are seldom alike, and a lower quota is better than a missing copy.
+        let all = Vec::from_iter(voters.clone());
+        let is_large =
+            |spare: &Server| !is_smaller(spare, &all) || is_supervised && self.is_ample(id, spare);
+        keep(&is_large, Wait::SmallDisk)?;
         let has_room = |spare: &Server, bytes| self.survey.has_room(spare.disk, bytes);
         keep(&|spare| has_room(spare, group.data_bytes), Wait::NoRoom)?;
         let others = Vec::from_iter(voters.clone().filter(|one| one.disk != voter.server.disk));
@@ -148,21 +148,16 @@ impl Planning<'_> {
             after[0] <= before[0] && after[1] <= before[1]
         };
         keep(&is_spread, Wait::Crowded)?;
-        // Last, or an operator who has just started the right spare would be told to start one.
         if reason != Reason::Emptied {
+            keep(&|spare| is_apart(spare, &others), Wait::Crowded)?;
+            // Last, or an operator who has just started the right spare would be told to start one.
             let steady = self.spares(id);
             keep(&|spare| steady.contains(&spare), Wait::NoSpare)?;
         }
-        // One that the data just fit into would soon be sick itself.
-        let is_ample = |spare: &&Server| {
-            has_room(
-                spare,
-                group.data_bytes.saturating_mul(2).saturating_add(AMPLE),
-            )
-        };
+        let is_ample = |spare: &&Server| self.is_ample(id, spare);
         if spares.iter().any(is_ample) {
             spares.retain(is_ample);
         }
-        furthest(spares, &others).cloned().ok_or(Wait::NoSpare)
+        self.best(id, spares, &others).cloned().ok_or(Wait::NoSpare)
     }
 }

@@ -23,7 +23,10 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let waits = &overview.outlook.waits;
     let mut findings = Vec::from_iter(waits.iter().filter_map(waiting));
     let is_named = |cause: &str| waits.iter().any(|wait| wait.cause == cause);
-    if overview.spares.iter().all(|one| one.is_controller) && !is_named("no-spare") {
+    if overview.spares.iter().all(|one| one.is_controller)
+        && !is_named("no-spare")
+        && !is_named("few-machines")
+    {
         let problem =
             "there is no spare, so the autopilot cannot replace the next member that fails.";
         findings.push(Finding::new(
@@ -58,8 +61,12 @@ fn waiting(wait: &Waiting) -> Option<Finding> {
             spare,
         ),
         "crowded" => (
-            "Start a spare in the zone of the member that is to go:",
+            "Start a spare on another machine, in the zone that lacks a member:",
             spare,
+        ),
+        "few-machines" => (
+            "Start another machine with the same line as the others:",
+            "holdfast start --join HOST,HOST,HOST",
         ),
         "unconfirmed" => (CONFIRM_ADVICE, CONFIRM),
         "outage" => ("Mend the network, or start the servers:", "kvctl status"),

@@ -88,7 +88,7 @@ fn missing(judge: &Judge<'_>, overview: &Overview, survey: &Survey) -> Vec<Strin
         Some(group) => (!judge.is_resting(group)).then_some(1),
         None => (overview.wanted_groups > 0).then_some(3),
     };
-    if needed.is_some_and(|needed| judge.free_spares(false).count() >= needed) {
+    if needed.is_some_and(|needed| judge.free_machines(overview.forming) >= needed) {
         missing.push("a group was asked for, and there are spares".into());
     }
     missing

@@ -5,6 +5,7 @@ mod chaos;
 mod quiet;
 mod repair;
 mod sick;
+mod size;
 
 use ctrler::autopilot::Mode;
 use kv_admin::survey::{Group, Survey};

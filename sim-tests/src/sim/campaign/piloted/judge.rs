@@ -144,7 +144,12 @@ impl<'a> Judge<'a> {
         match (&entry.action[..], &named[..]) {
             _ if entry.is_dry => Ok(()),
             ("replace", &[old, new]) => self.replace(at, group, old, new, &entry.reason),
-            ("add", &[new]) => self.assign(at, new).and(self.begin(at, group, None, new)),
+            ("add", &[new]) => {
+                let is_apart = self.is_apart(&self.story.voters[&group], new);
+                let is_sure = !self.story.unsure.contains(&group);
+                demand(is_apart || !is_sure, "two voters share a machine")?;
+                self.assign(at, new).and(self.begin(at, group, None, new))
+            }
             ("finish", _) => self.finish(group),
             ("abandon", &[new]) => self.abandon(at, group, new, &entry.reason),
             ("found", &[first]) => {
@@ -420,12 +425,9 @@ impl<'a> Judge<'a> {
     /// Why a spare must not take the place of one of these voters.
     pub(super) fn misfit(&self, voters: &[Place], old: Place, new: Place) -> Option<&'static str> {
         let crowding = |servers: &[Place]| {
-            let all = Vec::from_iter(servers.iter().map(|one| self.location(*one)));
-            let most = |is_same: fn(&(String, String), &(String, String)) -> bool| {
-                let beside = |one| all.iter().filter(|other| is_same(one, other)).count();
-                all.iter().map(beside).max()
-            };
-            (most(|a, b| a.0 == b.0), most(|a, b| a.1 == b.1))
+            let zones = Vec::from_iter(servers.iter().map(|one| self.location(*one).0));
+            let beside = |zone: &String| zones.iter().filter(|other| *other == zone).count();
+            zones.iter().map(beside).max()
         };
         let swap = |one: &Place| if *one == old { new } else { *one };
         let (before, after) = (
@@ -439,7 +441,28 @@ impl<'a> Judge<'a> {
         {
             return Some("the spare's disk is smaller");
         }
-        (after.0 > before.0 || after.1 > before.1).then_some("the spare crowds a zone or a machine")
+        let others = Vec::from_iter(voters.iter().copied().filter(|one| *one != old));
+        let crowds = after > before || !self.is_apart(&others, new);
+        crowds.then_some("the spare crowds a zone or a machine")
+    }
+
+    /// Whether a server is on another machine than each of these.
+    fn is_apart(&self, others: &[Place], server: Place) -> bool {
+        let machine = self.location(server).1;
+        others.iter().all(|one| self.location(*one).1 != machine)
+    }
+
+    /// The number of machines from which a new group could get a member. `forming`: the group, if
+    /// it has begun.
+    pub(super) fn free_machines(&self, forming: Option<u64>) -> usize {
+        let voters = forming.and_then(|group| self.story.voters.get(&group));
+        let mut taken = voters.cloned().unwrap_or_default();
+        if forming.is_some_and(|group| self.story.unsure.contains(&group)) {
+            taken.extend(&self.story.abandoned);
+        }
+        let free = self.free_spares(false);
+        let free = free.filter(|spare| self.is_apart(&taken, *spare));
+        BTreeSet::from_iter(free.map(|spare| self.location(spare).1)).len()
     }
 
     /// The spares of a kind that nothing keeps from a group, once all have been up for a minute.
