@@ -1,5 +1,5 @@
 //! The sharded key/value store of Holdfast: the program `kv`, a member of a replica group, and the
-//! program `kvctl`, which operates clusters.
+//! program `holdfast` or `kvctl`, which runs a machine and operates clusters.
 //!
 //! The keys are divided into shards by hash slot. The controllers (crate [`ctrler`]) assign each
 //! shard to a replica group, in numbered configurations. Each group replicates its shards with Raft
@@ -149,12 +149,14 @@
 //! | [`kv_admin::backup`] | the cut over all groups, the files of a backup, and restores |
 //! | [`kv_admin::diagnosis`] | the checks of `kvctl doctor` and of the page |
 //! | [`kv_admin::upgrade`] | [`kv_admin::upgrade::finish`], which raises the level of a cluster |
+//! | [`cli`], [`kv_supervisor`] | the command line; how `holdfast start` founds and joins |
 //! | [`http`], [`controller`] | probes and metrics of both programs; the program `ctrler` |
 //! | [`kv_node::redis`], [`kv_ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
 //! The client is the crate [`kv_client`]. The manual is in `kv/docs`, and `interfaces.md` there
 //! says what is stable.
 
+pub mod cli;
 pub mod command;
 pub mod controller;
 pub mod http;

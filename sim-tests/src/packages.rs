@@ -30,6 +30,7 @@ const ALL: &[(&str, &str, &[&str])] = &[
     ("kv-machine", "kv/machine", &[TESTS, LIB]),
     ("kv-node", "kv/node", &[LIB]),
     ("kv-admin", "kv/admin", &[TESTS, LIB]),
+    ("kv-supervisor", "kv/supervisor", &[TESTS, LIB]),
     ("kv-ctl", "kv/ctl", &[]),
     ("kv", "kv", &[]),
     ("kv-tests", "kv/tests", &[]),

@@ -37,10 +37,11 @@ enum Task {
 
 fn main() {
     let matches = startup::without_empty_variables(Cli::command()).get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let mut failed = None;
     let code = startup::run(async {
-        failed = work(cli).await.err();
+        let directed = kv_ctl::machine::direct(&matches, &mut cli.common, &mut cli.login);
+        failed = async { directed.map(|()| work(cli))?.await }.await.err();
         Ok::<(), String>(())
     });
     if let Some(failure) = failed

@@ -101,7 +101,8 @@ fn parse_name(text: &str) -> Result<String, String> {
     }
 }
 
-fn parse_host(text: &str) -> Result<String, String> {
+/// Parses a host name or an IP address for a certificate.
+pub fn parse_host(text: &str) -> Result<String, String> {
     let host = text.trim_start_matches('[').trim_end_matches(']');
     let name = host.strip_prefix("*.").unwrap_or(host);
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);

@@ -23,6 +23,7 @@ mod leave;
 mod lifetime;
 mod lines;
 pub mod login;
+pub mod machine;
 mod members;
 pub mod plan;
 pub mod query;

@@ -66,6 +66,26 @@ impl LoginFlags {
         Ok(())
     }
 
+    /// Adds the credentials of a machine for what the flags leave open. A user's login takes only
+    /// the machine's authority.
+    pub(crate) fn complete(&mut self, tls: Option<[PathBuf; 3]>, secret_file: PathBuf) {
+        let has_login = self.user.is_some()
+            || self.password_file.is_some()
+            || std::env::var_os("KV_PASSWORD").is_some_and(|text| !text.is_empty())
+            || self.tls_cert.is_some()
+            || self.secret_file.is_some();
+        match tls {
+            Some([authority, certificate, key]) => {
+                self.tls_ca.get_or_insert(authority);
+                if !has_login {
+                    (self.tls_cert, self.tls_key) = (Some(certificate), Some(key));
+                }
+            }
+            None if has_login => {}
+            None => self.secret_file = Some(secret_file).filter(|path| path.exists()),
+        }
+    }
+
     /// A file that cannot be used changes nothing: it may be half written.
     fn follow_renewals(&self, tls: Option<&Tls>) {
         loop {
@@ -135,7 +155,7 @@ pub(super) fn password_from(source: impl Read) -> Result<Bytes, String> {
 }
 
 /// A password without what editors add: an encoding with a byte order mark, and line ends after it.
-pub(super) fn password(text: &[u8]) -> Result<Bytes, String> {
+pub fn password(text: &[u8]) -> Result<Bytes, String> {
     let mut text = &*world::text::or_bytes(text);
     while let [rest @ .., b'\r' | b'\n'] = text {
         text = rest;

@@ -19,7 +19,7 @@ const MAX_MEMORY_MIB: usize = 8191;
 const MAX_PEERS: usize = 15;
 
 /// The items of a list with commas between them, and perhaps one at its end.
-fn items(text: &str) -> impl Iterator<Item = &str> {
+pub fn items(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim_end();
     let text = text.strip_suffix(',').unwrap_or(text);
     text.split(',').map(str::trim)

@@ -16,14 +16,16 @@ mod site;
 mod units;
 
 pub use flags::{
-    Addresses, Peers, parse, parse_address, parse_id, parse_memory, parse_total_memory, place,
-    within, without_empty_variables,
+    Addresses, Peers, items, parse, parse_address, parse_id, parse_memory, parse_total_memory,
+    place, within, without_empty_variables,
 };
-pub use listen::{names_loopback, parse_listen, warn_of_wildcards, wildcard_hint};
+pub use listen::{
+    all_interfaces_host, names_loopback, parse_listen, warn_of_wildcards, wildcard_hint,
+};
 pub use log::{LogFormat, init_tracing, set_log_format};
 pub use memory::{memory, tune_allocator};
 pub use security::{TlsFlags, is_loopback, modes, watch_tls};
-pub use site::SiteFlags;
+pub use site::{SiteFlags, parse_name};
 pub use units::{parse_duration, parse_redis_timeout, parse_size, parse_socket_mode};
 
 use bytes::Bytes;

@@ -9,10 +9,12 @@ pub fn parse_listen(text: &str) -> Result<String, String> {
     if !text.starts_with(':') || check_address(&everywhere).is_err() {
         return check_address(text).map(|()| text.to_string());
     }
-    Ok(match has_dual_stack() {
-        true => format!("[::]{text}"),
-        false => everywhere,
-    })
+    Ok(format!("{}{text}", all_interfaces_host()))
+}
+
+/// The host that stands for all interfaces, in every family that this machine has.
+pub fn all_interfaces_host() -> &'static str {
+    if has_dual_stack() { "[::]" } else { "0.0.0.0" }
 }
 
 /// Whether an address is written as one that only this machine reaches. What a name resolves to

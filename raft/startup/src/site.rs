@@ -25,7 +25,8 @@ impl<const CTRLER: bool> SiteFlags<CTRLER> {
     }
 }
 
-fn parse_name(text: &str) -> Result<String, String> {
+/// Parses the name of a zone or of a machine.
+pub fn parse_name(text: &str) -> Result<String, String> {
     match (1..=MAX_NAME).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic()) {
         true => Ok(text.to_owned()),
         false => Err(format!(

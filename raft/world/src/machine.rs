@@ -18,3 +18,8 @@ pub fn cores() -> usize {
         false => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
     }
 }
+
+/// The name that this machine has for itself.
+pub fn host_name() -> String {
+    (rustix::system::uname().nodename().to_string_lossy()).to_ascii_lowercase()
+}

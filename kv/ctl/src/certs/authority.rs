@@ -128,6 +128,21 @@ impl Authority {
         write(&self.file(name, "crt"), &text, 0o644)
     }
 
+    /// The same authority, with the files of its holders in another directory.
+    pub fn writing_to(self, dir: PathBuf) -> Authority {
+        Authority { dir, ..self }
+    }
+
+    /// Like [`Authority::issue`], but a key that exists stays, so a server never reads files that
+    /// do not match.
+    pub fn reissue(&self, name: &str, holder: &Holder, validity: Validity) -> Result<(), String> {
+        let Ok(key) = key(&self.file(name, "key")) else {
+            return self.issue(name, holder, validity);
+        };
+        let text = self.sign(name, holder, &key, validity)?;
+        write(&self.file(name, "crt"), &text, 0o644)
+    }
+
     /// Signs certificates again. The keys stay, so a server never reads files that do not match.
     /// If one cannot be read, none is replaced.
     pub fn renew(&self, names: &[String], validity: Validity) -> Result<(), String> {

@@ -271,8 +271,8 @@ impl Member {
         let hello: HelloSource = Arc::new(move || replica.hello(None));
         let replica = self.replica.clone();
         // Controllers of another cluster refuse a member's hello. This client can ask them for
-        // their cluster.
-        let anonymous = Client::new(controllers.clone(), Arc::new(Hello::server));
+        // their cluster. Only the flags count: another cluster may have taken a former address.
+        let anonymous = Client::new(flags.clone(), Arc::new(Hello::server));
         let ctrlers = Client::with_finder(&finder, hello.clone());
         let mover = Arc::new(self.mover(ctrlers.clone(), hello));
 
@@ -498,6 +498,8 @@ async fn same_cluster(own_cluster: u128, ctrlers: Client, finder: &Finder) -> Re
                      directory"
                 ));
             }
+            // All controllers of the flags may have been replaced.
+            Err(_) if finder.has_partner() => return Ok(()),
             Err(_) => world::clock::sleep(STAMP_PAUSE).await,
         }
     }

@@ -72,6 +72,7 @@ pub use hello::{Hello, MAX_HELLO, PROTOCOL, ProtocolRange, STARTS, TOO_OLD, comm
 pub use link::Link;
 pub use link_state::{HelloCheck, HelloSource, MailSink};
 pub use listener::Listener;
+pub use names::resolve;
 pub use pressure::{Limited, Pressure};
 pub use race::connect_tcp;
 pub use server::Server;

@@ -39,6 +39,12 @@ pub(super) struct Addresses {
     pub(super) doubt: Option<String>,
 }
 
+/// The addresses to which "host:port" leads; none if the name is not known.
+pub async fn resolve(target: &str) -> Vec<SocketAddr> {
+    let found = Names::system().find(target).await;
+    found.map_or_else(|_| Vec::new(), |addresses| addresses.list)
+}
+
 /// What is known about names.
 pub(super) struct Names {
     resolver: Resolver,

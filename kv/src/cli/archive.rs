@@ -1,11 +1,12 @@
 //! `up --archive`, and the way of `archive` to the program that knows the clouds.
 
-use crate::output::say;
-use crate::secure::quoted;
+use super::output::say;
+use super::secure::quoted;
 use ctrler_client::Client;
 use kv_admin::backup::archive::{self, ArchiveOptions, Key};
 use kv_admin::backup::{BackupError, BackupOptions};
 use kv_ctl::archive::{Directory, Journal, args::is_remote, key_in};
+use kv_ctl::machine::program_name;
 use kv_ctl::plan::Up;
 use kv_ctl::{Failure, exit};
 use std::ffi::OsStr;
@@ -42,7 +43,10 @@ pub fn hand_over() -> Failure {
     let beside = std::env::current_exe().map(|own| own.with_file_name(CLOUD));
     let program = beside.ok().filter(|path| path.exists());
     let mut command = std::process::Command::new(program.unwrap_or(CLOUD.into()));
-    let error = command.args(std::env::args_os().skip(1)).exec();
+    command
+        .arg0(program_name())
+        .args(std::env::args_os().skip(1));
+    let error = world::signal::exec(&mut command);
     Failure::no(match error.kind() {
         ErrorKind::NotFound => format!(
             "an archive that is no directory needs the program {CLOUD}, beside kvctl or in PATH. \

@@ -1,7 +1,7 @@
 //! The HTTP and Sentinel ports of the servers of `up`. The cluster does not need them, so a server
 //! whose port is taken runs without it.
 
-use crate::output::say;
+use super::output::say;
 use kv_ctl::plan::Server;
 use std::collections::BTreeSet;
 use tokio::net::TcpListener;

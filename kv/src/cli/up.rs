@@ -1,10 +1,10 @@
 //! `up`: a whole cluster on this machine, one child process per server.
 
-use crate::archive::Archiving;
-use crate::child::{News, watch};
-use crate::output::say;
-use crate::secure::{self, Secure};
-use crate::upgrade;
+use super::archive::Archiving;
+use super::child::{News, watch};
+use super::output::say;
+use super::secure::{self, Secure};
+use super::upgrade;
 use ctrler::autopilot::{self, Mode, Order, Tuning};
 use ctrler_client::config::{Group, GroupId};
 use ctrler_client::{Client, ClientError};
@@ -23,7 +23,7 @@ use world::disk::Disk;
 use world::net::Hello;
 
 /// The file in the data directory that records the cluster's layout.
-const PLAN: &str = "up.json";
+const PLAN: &str = kv_ctl::machine::UP_FILE;
 /// Longest such file that is read, bytes.
 const MAX_PLAN: usize = 4096;
 /// Time limit of one request while the cluster starts.
@@ -59,7 +59,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         server.args.extend(up.settings.args(server.group));
     }
     check_ports(&servers).await?;
-    let page = crate::extra_ports::assign(&mut servers, up.settings.http_offset()).await;
+    let page = super::extra_ports::assign(&mut servers, up.settings.http_offset()).await;
     upgrade::check(&plan, &up.data).await?;
     if !is_recorded {
         let text = serde_json::to_vec_pretty(&plan).map_err(|e| Failure::no(e.to_string()))?;
@@ -114,6 +114,12 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
 /// refuse their own directories, or the cluster would start with a number of shards that it does
 /// not have.
 fn refuse_remains(data: &Path) -> Result<(), Failure> {
+    if data.join(kv_supervisor::record::FILE).exists() {
+        return Err(Failure::no(format!(
+            "{} has the data of `holdfast start`: choose another directory with --data",
+            data.display()
+        )));
+    }
     let entries = match std::fs::read_dir(data) {
         Ok(entries) => entries,
         // If it cannot be read for another reason than its absence, creating it fails and says why.

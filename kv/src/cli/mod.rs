@@ -1,4 +1,5 @@
-//! The command line: data, groups, status and benchmark of a cluster, and `up`, which runs one.
+//! The command line of `holdfast` and `kvctl`: the commands that operate a cluster, `start`, which
+//! runs a machine, and `up`, which runs a whole cluster.
 
 mod archive;
 mod child;
@@ -6,17 +7,19 @@ mod extra_ports;
 mod manuals;
 mod output;
 mod secure;
+mod start;
 mod up;
 mod upgrade;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use kv_ctl::args::archive::ArchiveCommand;
 use kv_ctl::args::{Command, Common};
 use kv_ctl::batch::read_batch;
 use kv_ctl::certs::CertsCommand;
 use kv_ctl::data::read_stdin;
 use kv_ctl::login::LoginFlags;
+use kv_ctl::machine::{self, program_name};
 use kv_ctl::plan::Up;
 use kv_ctl::recover::Recover;
 use kv_ctl::{Failure, Io};
@@ -24,11 +27,6 @@ use startup::without_empty_variables;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::exit;
-
-/// Takes a third less processor time per write than the system's allocator, and keeps about half of
-/// the memory after load.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The command line of Holdfast, a sharded key/value store
 #[derive(Parser)]
@@ -56,6 +54,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
+    Start(Box<start::Start>),
     #[command(flatten)]
     Ctl(Command),
     /// Back the cluster up continuously, and restore it to any ten seconds of the last week
@@ -82,7 +81,7 @@ enum Task {
         /// Name of the shell
         shell: clap_complete::Shell,
     },
-    /// Write the manual pages of kvctl, kv and ctrler
+    /// Write the manual pages of holdfast, kvctl, kv and ctrler
     #[command(after_help = "Example:\n  kvctl manuals ~/.local/share/man/man1")]
     Manuals {
         /// Directory for the pages; created if absent
@@ -90,8 +89,8 @@ enum Task {
     },
 }
 
-/// Runs this process as a server if `up` started it as one, and returns its exit code. So `up`
-/// needs no other program file.
+/// Runs this process as a server if `start` or `up` started it as one, and returns its exit code.
+/// So they need no other program file.
 fn serve() -> Option<i32> {
     let mut args = std::env::args_os();
     let _program = args.next();
@@ -107,8 +106,8 @@ fn serve() -> Option<i32> {
     }
     let flags = [OsString::from(program)].into_iter().chain(args);
     Some(match program {
-        "ctrler" => kv::controller::main(flags),
-        _ => kv::command::main(flags),
+        "ctrler" => crate::controller::main(flags),
+        _ => crate::command::main(flags),
     })
 }
 
@@ -135,7 +134,8 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("ls", "scan"),
     ("list", "scan"),
     ("dbsize", "count"),
-    ("start", "up"),
+    ("serve", "start"),
+    ("server", "start"),
     ("info", "status"),
     ("config", "query"),
     ("benchmark", "bench"),
@@ -159,25 +159,21 @@ fn suggest(mut error: clap::Error) -> clap::Error {
 }
 
 /// All commands and flags. Those commands that have no result do not offer `--json`.
-fn command() -> clap::Command {
+fn command(name: &'static str) -> clap::Command {
     let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
     let hide = |command: clap::Command| command.arg(json.clone().hide(true));
-    let command = Cli::command().mut_subcommand("up", hide);
+    let command = Cli::command().name(name).mut_subcommand("up", hide);
+    let command = command.mut_subcommand("start", hide);
     let command = command.mut_subcommand("manuals", hide);
     command.mut_subcommand("completions", hide)
 }
 
 /// Parses the command line. If it is wrong, prints why and exits.
-fn parse() -> Cli {
-    let args: Vec<OsString> = std::env::args_os().collect();
-    let command = without_empty_variables(command());
-    let cli = command
-        .try_get_matches_from(&args)
-        .and_then(|matches| Cli::from_arg_matches(&matches));
-    match cli {
+fn parse(args: &[OsString]) -> ArgMatches {
+    match without_empty_variables(command(program_name())).try_get_matches_from(args) {
         Err(error) if error.kind() == ErrorKind::InvalidSubcommand => suggest(error).exit(),
         Err(error)
-            if error.kind() == ErrorKind::DisplayHelp && Command::is_help_for_value(&args) =>
+            if error.kind() == ErrorKind::DisplayHelp && Command::is_help_for_value(args) =>
         {
             let _ = writeln!(
                 std::io::stderr(),
@@ -186,43 +182,57 @@ fn parse() -> Cli {
             );
             exit(2);
         }
-        cli => cli.unwrap_or_else(|error| error.exit()),
+        matches => matches.unwrap_or_else(|error| error.exit()),
     }
 }
 
-fn main() {
+/// Runs the program with the arguments of this process, and returns its exit code.
+pub fn main() -> i32 {
     if let Some(code) = serve() {
-        exit(code);
+        return code;
     }
-    let cli = parse();
+    world::signal::prepare();
+    let args = Vec::from_iter(std::env::args_os());
     let mut failed = None;
     let code = startup::run(async {
-        match work(cli).await {
-            Ok(()) => {}
-            Err(failure) => failed = Some(failure),
-        }
+        let done = match &args[..] {
+            // `start` has a settings file, and none of the flags that the other commands share.
+            [_, command, flags @ ..] if command == "start" => {
+                world::signal::prepare_service();
+                let name = OsString::from(format!("{} start", program_name()));
+                start::start(startup::parse([&[name], flags].concat())).await
+            }
+            _ => work(&parse(&args)).await,
+        };
+        failed = done.err();
         Ok::<(), String>(())
     });
     match failed {
         Some(Failure { message, code }) => {
             if !message.is_empty() {
                 // If standard error is closed, the exit code has to do.
-                let _ = writeln!(std::io::stderr(), "error: {message}");
+                startup::fail(message);
             }
-            exit(code);
+            code
         }
-        None => exit(code),
+        None => code,
     }
 }
 
-async fn work(cli: Cli) -> Result<(), Failure> {
+async fn work(matches: &ArgMatches) -> Result<(), Failure> {
+    let mut cli = Cli::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
     let mut io = Io {
         out: &mut out,
         err: &mut err,
     };
     match cli.command {
+        Task::Start(_) => Err(Failure {
+            message: "expected `start` before all flags".to_owned(),
+            code: kv_ctl::exit::USAGE,
+        }),
         Task::Ctl(mut command) => {
+            machine::direct(matches, &mut cli.common, &mut cli.login)?;
             cli.login.install()?;
             read_stdin(&mut command.values(), &mut std::io::stdin())?;
             if let Command::Txn(with) = &mut command {
@@ -238,6 +248,7 @@ async fn work(cli: Cli) -> Result<(), Failure> {
             Err(archive::hand_over())
         }
         Task::Archive(command) => {
+            machine::direct(matches, &mut cli.common, &mut cli.login)?;
             cli.login.install()?;
             kv_ctl::archive::run(&cli.common, &command, None, &mut io).await
         }
@@ -246,9 +257,10 @@ async fn work(cli: Cli) -> Result<(), Failure> {
         Task::Recover(flags) => kv_ctl::recover::recover(&flags, &mut io).await,
         Task::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut command(), "kvctl", &mut script);
+            let name = program_name();
+            clap_complete::generate(shell, &mut command(name), name, &mut script);
             Ok(std::io::stdout().write_all(&script)?)
         }
-        Task::Manuals { dir } => manuals::write(&dir, command()),
+        Task::Manuals { dir } => manuals::write(&dir, ["holdfast", "kvctl"].map(command)),
     }
 }

@@ -1,4 +1,4 @@
-//! One server of `up` as a child process: its start, its log, its restarts and its stop.
+//! A server as a child process: its start, its restarts and its stop, and under `up` its log.
 
 use kv_ctl::plan::Server;
 use std::io::{self, PipeReader, Read};
@@ -60,19 +60,21 @@ pub async fn watch(
     news: mpsc::Sender<News>,
     mut stop: oneshot::Receiver<()>,
 ) {
-    let mut pause = FIRST_BACKOFF;
+    let mut backoff = Backoff::default();
     let mut ran = false;
     // The end of its log after the previous failure: the same reason is printed only once.
     let mut last_words = Vec::new();
     loop {
-        let what = match start(&server, &dir) {
+        let (what, pause) = match start(&server, &dir) {
             Ok((child, mut log)) => {
                 ran = true;
                 let pid = child.id().unwrap_or(0);
                 let _ = news.send(News::Started(number, pid)).await;
                 let since = now();
-                let Some(ended) = wait(child, &server.name, &news, &mut stop).await else {
-                    return;
+                let ended = match wait(child, &mut stop).await {
+                    End::Exited(ended) => ended,
+                    End::Stopped => return,
+                    End::Killed => return drop(news.send(News::Said(killed(&server.name))).await),
                 };
                 if has_spares
                     && ended
@@ -86,9 +88,7 @@ pub async fn watch(
                     let _ = news.send(News::Ended(number, text)).await;
                     return;
                 }
-                if since.elapsed() >= HEALTHY {
-                    pause = FIRST_BACKOFF;
-                }
+                let pause = backoff.after_run_of(since.elapsed());
                 let words = match &ended {
                     // Somebody asked it to stop: its log has no reason.
                     Ok(status) if status.success() => Vec::new(),
@@ -97,14 +97,13 @@ pub async fn watch(
                 let again = reason(&words) == reason(&last_words) && reason(&words).is_some();
                 let text = obituary(&server, pid, ended, &dir, pause, &words, again);
                 last_words = words;
-                text
+                (text, pause)
             }
             Err(error) if ran => {
+                let (name, pause) = (&server.name, backoff.after_run_of(Duration::ZERO));
                 let ms = pause.as_millis();
-                format!(
-                    "cannot start {} again: {error}; trying again in {ms} ms",
-                    server.name
-                )
+                let text = format!("cannot start {name} again: {error}; trying again in {ms} ms");
+                (text, pause)
             }
             Err(error) => {
                 let why = format!("cannot start {}: {error}", server.name);
@@ -118,29 +117,57 @@ pub async fn watch(
             _ = &mut stop => return,
             () = tokio::time::sleep(pause) => {}
         }
-        pause = (pause * 2).min(MAX_BACKOFF);
     }
 }
 
-/// Waits until a child exits. `None`: `stop` was dropped, and the child has been stopped.
-async fn wait(
-    mut child: Child,
-    name: &str,
-    news: &mpsc::Sender<News>,
-    stop: &mut oneshot::Receiver<()>,
-) -> Option<io::Result<ExitStatus>> {
+/// The pauses before the restarts of one server.
+#[derive(Default)]
+pub struct Backoff(Option<Duration>);
+
+impl Backoff {
+    /// The pause after a run of this length.
+    pub fn after_run_of(&mut self, time: Duration) -> Duration {
+        let last = self.0.filter(|_| time < HEALTHY);
+        *(self.0).insert(last.map_or(FIRST_BACKOFF, |last| (last * 2).min(MAX_BACKOFF)))
+    }
+}
+
+/// How a child has ended.
+pub enum End {
+    /// It has exited by itself.
+    Exited(io::Result<ExitStatus>),
+    /// It was asked to stop, and has.
+    Stopped,
+    /// It was asked to stop, and was killed after [`STOP_TIMEOUT`].
+    Killed,
+}
+
+/// [`End::Killed`] in words.
+pub fn killed(name: &str) -> String {
+    format!(
+        "{name} did not stop within {} s: killed",
+        STOP_TIMEOUT.as_secs()
+    )
+}
+
+/// Waits until a child exits. When the sender of `stop` is dropped, it stops the child.
+pub async fn wait(mut child: Child, stop: &mut oneshot::Receiver<()>) -> End {
     // `Child::wait` closes the child's standard input, which stops it, unless it is taken out
     // first.
     let stdin = child.stdin.take();
     tokio::select! {
         biased;
-        _ = stop => {
-            drop(stdin);
-            end(child, name, news).await;
-            None
-        }
-        ended = child.wait() => Some(ended),
+        _ = stop => drop(stdin),
+        ended = child.wait() => return End::Exited(ended),
     }
+    if tokio::time::timeout(STOP_TIMEOUT, child.wait())
+        .await
+        .is_ok()
+    {
+        return End::Stopped;
+    }
+    let _ = child.kill().await;
+    End::Killed
 }
 
 /// The file of the running program. After an upgrade its path leads to nothing ("… (deleted)") or
@@ -152,18 +179,27 @@ fn program() -> io::Result<PathBuf> {
     std::env::current_exe()
 }
 
+/// A command that runs this program again, under the name of a server's program.
+pub fn command(name: &str) -> io::Result<Command> {
+    let mut command = Command::new(program()?);
+    // The child exits when this pipe closes, so it never outlives this process.
+    command.stdin(Stdio::piped()).kill_on_drop(true);
+    // A process group of its own: Ctrl-C in the terminal reaches only this process, which then
+    // stops the children in order. Lists of processes show them under the name of their program.
+    command.process_group(0).arg0(name);
+    Ok(command)
+}
+
 /// Starts a server and the thread that writes its log.
 fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
     let (reader, writer) = io::pipe()?;
     // Checked first: without a log the server is not started.
     dir.open(&log(&server.name), Open::Create)?;
-    let mut command = Command::new(program()?);
+    let mut command = command(server.program())?;
     command
         .args(&server.args)
         .arg("--data")
         .arg(dir.path(&server.name))
-        // The child exits when this pipe closes, so it never outlives this process.
-        .stdin(Stdio::piped())
         .stdout(writer.try_clone()?)
         .stderr(writer)
         // The plan says where a server listens, never the environment.
@@ -173,8 +209,7 @@ fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
         .env_remove("CTRLER_CONFIG")
         .env_remove("KV_SENTINEL")
         .env_remove("KV_HTTP")
-        .env_remove("CTRLER_HTTP")
-        .kill_on_drop(true);
+        .env_remove("CTRLER_HTTP");
     // In the operator's shell these are kvctl's own.
     for name in ["CA", "CERT", "KEY", "MODE"] {
         command.env_remove(format!("KV_TLS_{name}"));
@@ -184,10 +219,6 @@ fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
     for name in ["KV_SPARE", "CTRLER_SPARE"] {
         command.env_remove(name);
     }
-    // A process group of its own: Ctrl-C in the terminal reaches only this process, which then
-    // stops the children in order. Lists of processes show them under the name of their program.
-    #[cfg(unix)]
-    command.process_group(0).arg0(server.program());
     let child = command.spawn()?;
     Ok((child, Log::keep(dir.clone(), log(&server.name), reader)))
 }
@@ -248,23 +279,6 @@ fn append(dir: &Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
         len = 0;
     }
     file.write_all_at(bytes, len)
-}
-
-/// Waits until a child stops, which the end of its standard input has asked for; kills it after
-/// [`STOP_TIMEOUT`].
-async fn end(mut child: Child, name: &str, news: &mpsc::Sender<News>) {
-    if tokio::time::timeout(STOP_TIMEOUT, child.wait())
-        .await
-        .is_err()
-    {
-        let seconds = STOP_TIMEOUT.as_secs();
-        let _ = news
-            .send(News::Said(format!(
-                "{name} did not stop within {seconds} s: killed"
-            )))
-            .await;
-        let _ = child.kill().await;
-    }
 }
 
 fn log(name: &str) -> String {

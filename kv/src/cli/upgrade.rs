@@ -1,7 +1,7 @@
 //! What `up` does about a cluster of an earlier build: it checks the directories before the servers
 //! start, and finishes the upgrade when they run.
 
-use crate::output::say;
+use super::output::say;
 use ctrler_client::Client;
 use kv_admin::upgrade::{self, UpgradeError};
 use kv_ctl::Failure;

@@ -1,4 +1,4 @@
-//! `kvctl manuals`: the manual pages of all three programs, made of their help texts.
+//! `kvctl manuals`: the manual pages of all programs, made of their help texts.
 
 use clap::{Command, CommandFactory};
 use clap_mangen::Man;
@@ -6,14 +6,14 @@ use kv_ctl::Failure;
 use std::io;
 use std::path::Path;
 
-/// Writes a page for each program, and for each command of `kvctl`. Creates `dir` if it is absent.
-pub fn write(dir: &Path, kvctl: Command) -> Result<(), Failure> {
+/// Writes a page for each program, and for each of their commands. Creates `dir` if it is absent.
+pub fn write(dir: &Path, tools: [Command; 2]) -> Result<(), Failure> {
     let servers = [
-        kv::command::Args::command(),
-        kv::controller::Flags::command(),
+        crate::command::Args::command(),
+        crate::controller::Flags::command(),
     ];
     let written = std::fs::create_dir_all(dir).and_then(|()| {
-        servers.into_iter().chain([kvctl]).try_for_each(|program| {
+        servers.into_iter().chain(tools).try_for_each(|program| {
             let mut program = program.disable_help_subcommand(true);
             // Gives the commands their full names and the global flags.
             program.build();

@@ -1,0 +1,473 @@
+//! The loop of a supervisor: it asks the other machines, decides, syncs, and then acts.
+
+use crate::address::{Address, Program, listed};
+use crate::children::{Children, controllers};
+use crate::founding::{self, Answer, Decision, FOUNDERS, Obstacle, Stage};
+use crate::host::{Host, Status};
+use crate::naming::Evidence;
+use crate::port::{Links, Port, Reply, Round};
+use crate::record::Record;
+use crate::setup::{self, ASK};
+use crate::upkeep::{self, Upkeep};
+use bytes::Bytes;
+use ctrler::autopilot::{self, Order};
+use ctrler_client::Client;
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tracing::{info, warn};
+use world::Boxed;
+use world::clock::{Instant, now, sleep};
+use world::disk::Disk;
+use world::log_backoff::LogBackoff;
+use world::net::{Hello, Limits, Server};
+use world::random::{random_u64, random_u128};
+use world::sync::lock;
+
+/// The pause between two rounds is this fraction of the time since the last decision, so that the
+/// steps of a start follow each other quickly, and a long wait costs little.
+const PAUSE_DIVISOR: u32 = 20;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+/// The longest pause while the machine waits for something.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// For how long a machine looks for itself among listed names that do not answer.
+const NAMING: Duration = Duration::from_secs(3);
+/// A wait is logged when it has lasted for this long, and again after this long if its reason has
+/// changed.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// The settings of a supervisor.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The machines of `--join`. Without any, the machine runs alone and opens no port.
+    pub list: Vec<Address>,
+    /// The machine's address, if it is given. A machine that runs alone needs one.
+    pub address: Option<Address>,
+    /// The host on which the machine listens for others, and the port of its controller.
+    pub listen: Address,
+    /// The machine's host name.
+    pub host_name: String,
+    /// The password of the first user.
+    pub password: Option<Bytes>,
+}
+
+/// Runs a supervisor until `shutdown` resolves, or until it cannot go on, and then stops its
+/// servers. `disk` is the machine's data directory, which the caller has locked. The simulation
+/// runs this function too.
+pub fn run(
+    options: Options,
+    disk: Disk,
+    host: Arc<dyn Host>,
+    shutdown: Boxed<'static, ()>,
+) -> Boxed<'static, Result<(), String>> {
+    Box::pin(async move {
+        let mut supervisor = Supervisor::open(options, disk, host).await?;
+        let serving = match supervisor.options.list.is_empty() {
+            true => Box::pin(pending()),
+            false => {
+                let listen = supervisor.options.listen.supervisor();
+                let server = Server::bind(&listen, Limits::default()).await;
+                (server.map_err(|error| error.to_string())?).serve(supervisor.port.clone())
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            () = shutdown => Ok(()),
+            () = serving => Err("the supervisor's port was closed".to_owned()),
+            Err(why) = supervisor.supervise() => Err(why),
+        };
+        let stopped = supervisor.children.stop_all().await;
+        ended.and(stopped)
+    })
+}
+
+struct Supervisor {
+    options: Options,
+    disk: Disk,
+    children: Children,
+    port: Arc<Port>,
+    links: Links,
+    own: Answer,
+    /// `None` while the machine is empty.
+    record: Option<Record>,
+    /// What the host was last told.
+    status: Status,
+    /// When the supervisor started, or last entered a stage.
+    decided: Instant,
+    cluster: Option<Cluster>,
+    /// The reason for waiting that was last logged, and when.
+    logged: (String, Instant),
+    reminders: LogBackoff,
+}
+
+/// What a supervisor has done for its cluster in this start.
+struct Cluster {
+    ctrlers: Client,
+    has_user: bool,
+    is_open: bool,
+    has_autopilot: bool,
+    upkeep: Upkeep,
+    strangers: LogBackoff,
+}
+
+impl Supervisor {
+    async fn open(options: Options, disk: Disk, host: Arc<dyn Host>) -> Result<Supervisor, String> {
+        let own_disk = disk.clone();
+        let record = disk.job(move || Record::load(&own_disk)).await?;
+        let own = Answer {
+            machine: record.as_ref().map_or_else(random_u128, |it| it.machine),
+            start: random_u64(),
+            list: options.list.clone(),
+            stage: record.as_ref().map_or(Stage::Empty, |it| it.stage.clone()),
+            bootstrapped: None,
+        };
+        let reply = Reply {
+            answer: own.clone(),
+            controllers: Vec::from_iter(record.iter().flat_map(|it| it.controllers.clone())),
+            caller: None,
+        };
+        Ok(Supervisor {
+            options,
+            disk,
+            children: Children::new(host),
+            port: Arc::new(Port(Mutex::new(reply))),
+            links: Links::default(),
+            own,
+            record,
+            status: Status::default(),
+            decided: now(),
+            cluster: None,
+            logged: (String::new(), now()),
+            reminders: LogBackoff::default(),
+        })
+    }
+
+    async fn supervise(&mut self) -> Result<Infallible, String> {
+        loop {
+            let waiting = self.round().await?;
+            let pause = match &waiting {
+                Some(_) => {
+                    (self.decided.elapsed() / PAUSE_DIVISOR).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+                }
+                None => upkeep::INTERVAL,
+            };
+            self.report(waiting.filter(|_| self.decided.elapsed() >= QUIET))?;
+            sleep(pause).await;
+        }
+    }
+
+    /// Makes one round. Returns what the machine waits for, if anything.
+    async fn round(&mut self) -> Result<Option<String>, String> {
+        let round = self.ask_all().await;
+        if self.status.address.is_none() {
+            self.find_address(&round)?;
+        }
+        let decision = founding::decide(&self.own, &round.heard());
+        let obstacle = match (decision, self.status.address.clone()) {
+            (Decision::Exit(obstacle), _) => return Err(obstacle.to_string()),
+            (Decision::Wait(obstacle), _) => Some(obstacle),
+            (Decision::Stay, _) | (_, None) => None,
+            (Decision::Enter(stage), Some(address)) => {
+                self.enter(stage, address, &round).await?;
+                return Ok(Some("its servers start".to_owned()));
+            }
+            (Decision::Abandon, _) => {
+                self.abandon().await?;
+                return Ok(Some("the founding begins anew".to_owned()));
+            }
+        };
+        let waiting = match (self.status.address.clone(), self.record.clone()) {
+            (Some(address), Some(record)) => self.serve(record, &address, &round).await?,
+            _ => Some(format!(
+                "no name in --join {} leads to this machine, and no other machine says how it is \
+                 reached: pass --address{}",
+                listed(&self.options.list),
+                round.failures()
+            )),
+        };
+        Ok(match obstacle {
+            Some(obstacle @ Obstacle::Silent(_)) => Some(format!("{obstacle}{}", round.failures())),
+            obstacle => obstacle.map(|obstacle| obstacle.to_string()).or(waiting),
+        })
+    }
+
+    /// Asks the listed machines, and until the cluster is open also the founders, and whoever is at
+    /// this machine's recorded address.
+    async fn ask_all(&mut self) -> Round {
+        if matches!(self.own.stage, Stage::Founding(_)) {
+            self.own.bootstrapped = self.children.bootstrapped().await;
+            lock(&self.port.0).answer = self.own.clone();
+        }
+        if self.options.list.is_empty() {
+            return Round::default();
+        }
+        let is_unnamed = self.status.address.is_none();
+        let founders = self.own.stage.founders().iter();
+        let founders = founders.filter(|it| it.machine != self.own.machine && !self.status.is_open);
+        let recorded = self.record.iter().filter(|_| is_unnamed);
+        let machines = (self.options.list.iter())
+            .chain(founders.map(|founder| &founder.address))
+            .chain(recorded.map(|record| &record.address));
+        let host_name = is_unnamed.then(|| self.options.host_name.clone());
+        self.links.ask(machines.cloned().collect(), host_name).await
+    }
+
+    fn find_address(&mut self, round: &Round) -> Result<(), String> {
+        let evidence = Evidence {
+            own: &self.own,
+            heard: &round.heard(),
+            recorded: self.record.as_ref().map(|record| &record.address),
+        };
+        if let Some(original) = evidence.original() {
+            return Err(format!(
+                "this data directory is a copy of the one with which {original} runs, and would \
+                 take that machine's place with older data: start this machine with an empty one"
+            ));
+        }
+        let has_looked = self.decided.elapsed() >= NAMING
+            || (self.options.list.iter()).all(|at| evidence.heard.contains_key(at));
+        let others = round.replies().map(|(_, reply)| reply);
+        let mut others = others.filter(|reply| has_looked && reply.answer.start != self.own.start);
+        let told = others.find_map(|reply| reply.caller.as_ref());
+        let address = (self
+            .options
+            .address
+            .as_ref()
+            .or(evidence.address())
+            .cloned())
+        .or(told.map(|host| Address::new(host, self.options.listen.port)));
+        self.publish(|status| status.address = address)
+    }
+
+    async fn enter(&mut self, stage: Stage, address: Address, round: &Round) -> Result<(), String> {
+        let record = match self.record.clone() {
+            Some(record) => Record { stage, ..record },
+            None => {
+                let founders = stage.founders().iter();
+                let founders = founders.filter(|founder| founder.machine != self.own.machine);
+                let mut controllers = told_controllers(&stage, round);
+                controllers.extend(founders.map(|it| it.address.of(Program::Controller)));
+                Record {
+                    machine: self.own.machine,
+                    stage,
+                    address,
+                    controllers,
+                }
+            }
+        };
+        let (machine, founders) = (record.address.to_string(), record.stage.founders());
+        match (&self.own.stage, record.stage.cluster()) {
+            (_, None) if founders.len() == 1 => info!("founding a cluster of one machine"),
+            (_, None) => {
+                let founders = listed(founders.iter().map(|founder| &founder.address));
+                info!(machine, "founding a cluster of {founders}");
+            }
+            (Stage::Empty, Some(cluster)) => info!(machine, "joining cluster {cluster:032x}"),
+            _ => {}
+        }
+        self.decided = now();
+        self.save(record).await
+    }
+
+    async fn save(&mut self, record: Record) -> Result<(), String> {
+        let (disk, saved) = (self.disk.clone(), record.clone());
+        let done = self.disk.job(move || saved.save(&disk)).await;
+        done.map_err(|error| error.to_string())?;
+        self.own.stage = record.stage.clone();
+        self.record = Some(record);
+        lock(&self.port.0).answer = self.own.clone();
+        Ok(())
+    }
+
+    async fn abandon(&mut self) -> Result<(), String> {
+        world::mark!("supervisor: a founding is abandoned");
+        warn!(
+            "a founder has lost its directory before the cluster served: the founding begins anew"
+        );
+        self.children.stop_all().await?;
+        for program in Program::ALL {
+            self.children.host.set_aside(program)?;
+        }
+        let disk = self.disk.clone();
+        let removed = self.disk.job(move || Record::remove(&disk)).await;
+        removed.map_err(|error| error.to_string())?;
+        (self.own.machine, self.own.stage) = (random_u128(), Stage::Empty);
+        (self.own.bootstrapped, self.record, self.cluster) = (None, None, None);
+        lock(&self.port.0).answer = self.own.clone();
+        self.decided = now();
+        Ok(())
+    }
+
+    /// Keeps the servers running, and takes the next steps towards a complete cluster. Returns what
+    /// those wait for.
+    async fn serve(
+        &mut self,
+        mut record: Record,
+        address: &Address,
+        round: &Round,
+    ) -> Result<Option<String>, String> {
+        let known = self.cluster.as_ref().map(|it| it.ctrlers.controllers());
+        let known = known.filter(|known| !known.is_empty() && self.status.is_open);
+        // The recorded controllers may all have been replaced while this machine was down.
+        let mut latest = known.unwrap_or_else(|| {
+            [
+                record.controllers.clone(),
+                told_controllers(&record.stage, round),
+            ]
+            .concat()
+        });
+        latest.sort();
+        latest.dedup();
+        if latest != record.controllers {
+            record.controllers = latest;
+            // A full disk must not stop the servers. The next round tries again.
+            let _ = self.save(record.clone()).await;
+        }
+        let seeds = controllers(&record, address);
+        lock(&self.port.0).controllers = seeds.clone();
+        let mut cluster = self.cluster.take().unwrap_or_else(|| Cluster {
+            ctrlers: client(Vec::new(), None),
+            has_user: self.options.password.is_none(),
+            is_open: false,
+            has_autopilot: self.options.list.is_empty(),
+            upkeep: Upkeep::default(),
+            strangers: LogBackoff::default(),
+        });
+        if seeds != self.status.controllers || cluster.ctrlers.seeds().is_empty() {
+            cluster.ctrlers = client(seeds.clone(), record.stage.cluster());
+            self.publish(|status| status.controllers = seeds)?;
+        }
+        self.warn_of_strangers(&mut cluster.strangers, round);
+
+        let children = &mut self.children;
+        children.keep(Program::Controller, &record, address).await?;
+        // The member opens the Redis port, so in a new cluster it starts after the first user.
+        let has_peers = matches!(
+            record.stage,
+            Stage::Member {
+                has_peers: true,
+                ..
+            }
+        );
+        if has_peers || cluster.has_user {
+            children.keep(Program::Member, &record, address).await?;
+        }
+        let waiting = self
+            .set_up(&mut cluster, record, address, round)
+            .await
+            .err();
+        if has_peers {
+            let (children, ctrlers) = (&mut self.children, &cluster.ctrlers);
+            cluster.upkeep.round(children, ctrlers, address).await?;
+        }
+        self.publish(|status| status.is_open = cluster.is_open)?;
+        self.cluster = Some(cluster);
+        Ok(waiting)
+    }
+
+    /// Takes the steps that this start has not taken yet. The error is what the next one waits for.
+    async fn set_up(
+        &mut self,
+        cluster: &mut Cluster,
+        mut record: Record,
+        address: &Address,
+        round: &Round,
+    ) -> Result<(), String> {
+        let (ctrlers, is_member) = (&cluster.ctrlers, record.stage.cluster().is_some());
+        // Until its own controller knows the cluster, a founder may reach that of an earlier one.
+        let controller = self.children.identity(Program::Controller);
+        if !is_member && controller.await.is_none_or(|it| it.cluster.is_none()) {
+            return Err("the controllers must elect their first leader".to_owned());
+        }
+        if let Some(password) = self.options.password.as_ref().filter(|_| !cluster.has_user) {
+            setup::add_first_user(ctrlers, password).await?;
+            cluster.has_user = true;
+            return Err("the member starts".to_owned());
+        }
+        if !is_member {
+            return Err("the member starts".to_owned());
+        }
+        if record.address != *address {
+            for program in Program::ALL {
+                if let Some(own) = self.children.identity(program).await
+                    && own.bootstrapped
+                {
+                    setup::move_member(ctrlers, &own, address.of(program)).await?;
+                }
+            }
+            info!("the machine has moved from {} to {address}", record.address);
+            record.controllers = controllers(&record, address);
+            record.address = address.clone();
+            self.save(record).await?;
+        }
+        if !cluster.is_open && ctrlers.records(ASK).await.map_err(setup::text)?.is_empty() {
+            if !founding::may_open(&self.own, &round.heard()) {
+                let failures = round.failures();
+                return Err(format!("all founders must confirm the cluster{failures}"));
+            }
+            setup::join_first_group(ctrlers, address.of(Program::Member)).await?;
+        }
+        cluster.is_open = true;
+        if !cluster.has_autopilot {
+            let ordered = autopilot::order(ctrlers, Order::Supervise(FOUNDERS as u32), ASK).await;
+            ordered.map_err(setup::text)?;
+            cluster.has_autopilot = true;
+        }
+        Ok(())
+    }
+
+    fn warn_of_strangers(&self, warnings: &mut LogBackoff, round: &Round) {
+        let (own, heard) = (self.own.stage.cluster(), round.heard());
+        let stranger = founding::others(&self.own, &heard).find(|(_, answer)| {
+            (own.zip(answer.stage.cluster())).is_some_and(|(own, theirs)| own != theirs)
+        });
+        match stranger {
+            Some((at, _)) if warnings.is_due(now()) => {
+                warn!("{}", Obstacle::OtherCluster(at.clone()))
+            }
+            Some(_) => {}
+            None => warnings.over(),
+        }
+    }
+
+    fn report(&mut self, waiting: Option<String>) -> Result<(), String> {
+        match &waiting {
+            Some(why) => {
+                let is_news = *why != self.logged.0 && self.logged.1.elapsed() >= QUIET;
+                if self.reminders.is_due(now()) || is_news {
+                    info!("waiting: {why}");
+                    self.logged = (why.clone(), now());
+                }
+            }
+            None => self.reminders.over(),
+        }
+        self.publish(|status| status.waiting = waiting)
+    }
+
+    fn publish(&mut self, change: impl FnOnce(&mut Status)) -> Result<(), String> {
+        let before = self.status.clone();
+        change(&mut self.status);
+        match self.status == before {
+            true => Ok(()),
+            false => self.children.host.publish(&self.status),
+        }
+    }
+}
+
+/// A client that only the controllers of `cluster` answer, if that is known.
+fn client(seeds: Vec<String>, cluster: Option<u128>) -> Client {
+    let hello = move || Hello {
+        cluster,
+        ..Hello::server()
+    };
+    Client::new(seeds, Arc::new(hello))
+}
+
+/// The controllers that the members of this stage's cluster know.
+fn told_controllers(stage: &Stage, round: &Round) -> Vec<String> {
+    let cluster = stage.cluster();
+    let replies = round.replies().map(|(_, reply)| reply);
+    let peers = replies.filter(|it| cluster.is_some() && it.answer.stage.cluster() == cluster);
+    peers.flat_map(|reply| reply.controllers.clone()).collect()
+}
