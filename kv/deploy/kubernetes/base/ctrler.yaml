@@ -33,7 +33,7 @@ spec:
   ordinals: { start: 1 }
   # One member alone never becomes ready.
   podManagementPolicy: Parallel
-  # A group can have pods of two sets, which must not roll at once: see kv/docs/deploy.md.
+  # A group can have pods of two sets, which must not roll at once: see kv/docs/separate.md.
   updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app.kubernetes.io/component: ctrler, holdfast/group: "0" }

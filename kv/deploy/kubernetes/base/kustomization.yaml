@@ -1,5 +1,5 @@
 # Three controllers, two groups of three and a spare, for Kubernetes 1.28 or newer: kubectl apply -k DIRECTORY
-# It needs ../lasting.yaml, and the Secrets `cluster` (secret) and `admin` (password): see kv/docs/deploy.md.
+# It needs ../lasting.yaml, and the Secrets `cluster` (secret) and `admin` (password): see kv/docs/separate.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 # The servers' addresses and certificates name it too.

@@ -32,7 +32,7 @@ spec:
   replicas: 1
   ordinals: { start: 1 }
   podManagementPolicy: Parallel
-  # A group can have pods of two sets, which must not roll at once: see kv/docs/deploy.md.
+  # A group can have pods of two sets, which must not roll at once: see kv/docs/separate.md.
   updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app.kubernetes.io/component: spare }
