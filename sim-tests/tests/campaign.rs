@@ -108,10 +108,20 @@ fn print_logs() {
 /// One run: the plan of the seed, or the one in `HOLDFAST_PLAN`.
 #[test]
 fn campaign() {
+    run_seed(seed());
+}
+
+/// The same with supervised plans only: `MADSIM_TEST_SEED` counts those.
+#[test]
+fn supervised() {
+    run_seed(draw::supervised_seed(seed()));
+}
+
+fn run_seed(seed: u64) {
     print_logs();
     let plan = match said("HOLDFAST_PLAN") {
         Some(path) => read(Path::new(&path)),
-        None => draw::plan(seed()),
+        None => draw::plan(seed),
     };
     let file = |variable| said(variable).map(PathBuf::from);
     let (whole, summary) = (file("HOLDFAST_RECORD"), file("HOLDFAST_SUMMARY"));
@@ -175,6 +185,13 @@ fn replays(plan: &Plan) {
 #[test]
 fn same_seed_same_run() {
     replays(&draw::plan(seed()));
+}
+
+#[test]
+fn same_machines_same_run() {
+    let plan = draw::plan(draw::supervised_seed(seed().wrapping_add(1)));
+    assert!(plan.options.supervised.is_some());
+    replays(&plan);
 }
 
 /// Many of its tasks are woken at the same moment.

@@ -1,6 +1,6 @@
 //! The lists of coverage marks and of fault sites agree with the sources.
 
-use sim_tests::campaign::marks::EXPECTED;
+use sim_tests::campaign::marks::{EXPECTED, SUPERVISED};
 use sim_tests::campaign::sites;
 use sim_tests::packages;
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ fn in_sources(call: &str) -> BTreeMap<String, PathBuf> {
 fn every_listed_mark_exists() {
     let sources = in_sources("mark!(");
     assert!(EXPECTED.is_sorted_by(|a, b| a < b));
-    for mark in EXPECTED {
+    for mark in EXPECTED.iter().chain(SUPERVISED) {
         assert!(sources.contains_key(*mark), "{mark:?} is in no source");
     }
 }

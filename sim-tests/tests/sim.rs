@@ -10,3 +10,4 @@ mod raft_scenarios;
 mod redis;
 mod replay;
 mod rows;
+mod supervised;

@@ -14,6 +14,8 @@
 //! Then any plan may get backups, a crowd, soloists, fault sites, lower thresholds, a flood, and
 //! faults at coverage marks (`aimed`). Each stage draws from a generator of its own, so that a
 //! change to it leaves the others as they are.
+//!
+//! Seeds 14, 36, 58, … draw a *supervised* plan instead (`supervised`), which has no such stages.
 
 mod aimed;
 mod backups;
@@ -25,6 +27,7 @@ mod operators;
 mod options;
 mod sequences;
 mod steer;
+mod supervised;
 mod templates;
 mod themes;
 mod upgrades;
@@ -51,6 +54,15 @@ struct Drawing {
 /// The [`Options::focus`] of a crowded plan.
 pub const CROWDED: &str = "crowd";
 
+/// One seed in so many draws a supervised plan. All of them are even, so each focus keeps its turn.
+const SUPERVISED_EVERY: u64 = 22;
+const FIRST_SUPERVISED: u64 = 14;
+
+/// The seed of the supervised plan with this number.
+pub fn supervised_seed(number: u64) -> u64 {
+    number % (u64::MAX / SUPERVISED_EVERY) * SUPERVISED_EVERY + FIRST_SUPERVISED
+}
+
 /// The plan of a seed: always the same for the same seed.
 pub fn plan(seed: u64) -> Plan {
     let mut drawing = Drawing {
@@ -61,7 +73,9 @@ pub fn plan(seed: u64) -> Plan {
         theme: None,
     };
     let turn = seed / 2;
+    let is_supervised = seed % SUPERVISED_EVERY == FIRST_SUPERVISED;
     match (seed % 2, turn % 3) {
+        _ if is_supervised => drawing.supervised(),
         (0, _) if turn.is_multiple_of(16) => drawing.contended(),
         (0, _) => drawing.crowded(),
         (_, 1) => drawing.mixed(seed),
@@ -81,7 +95,7 @@ pub fn plan(seed: u64) -> Plan {
         (0x4f52_4445, Drawing::orders),
         (0x4649_5253, Drawing::first_release),
     ];
-    for (salt, stage) in stages {
+    for (salt, stage) in stages.into_iter().filter(|_| !is_supervised) {
         drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);
         stage(&mut drawing);
     }

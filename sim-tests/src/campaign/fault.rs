@@ -1,6 +1,7 @@
 //! Everything that can happen to a cluster in a campaign, as values that a plan can list and a file
 //! can keep.
 
+use super::supervised::Step;
 pub use super::target::{
     Blow, DiskOp, Down, Fate, Member, Mode, Moment, Order, Part, Scope, Sickness, Strike, Target,
     Whom,
@@ -278,6 +279,10 @@ pub enum Fault {
     /// Over and over a stranger speaks in the name of the shard's newest owner. It tells the other
     /// groups that the shard has arrived, and the controllers that the configuration is settled.
     FalseArrival { shard: u32 },
+
+    // Machines that run `holdfast start`.
+    /// A step of a supervised plan.
+    Machine(Step),
 }
 
 /// Whom a fault is aimed at.
@@ -346,6 +351,7 @@ impl Fault {
             RemoveLearner { .. } | Order(_) | NextSpareFails { .. } | Succeed { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
             Backups { .. } | Archive { .. } => "backup",
+            Machine(step) => step.family(),
             Move { .. }
             | Join(_)
             | Leave { .. }
@@ -412,6 +418,7 @@ impl Fault {
             | Backups { .. }
             | Archive { .. }
             | AtMark { .. }
+            | Machine(_)
             | Barrage(_) => Aim::Nobody,
             RemoveLearner { .. } | Order(_) | NextSpareFails { .. } | Succeed { .. } => Aim::Nobody,
             Move { .. }
@@ -439,7 +446,10 @@ impl Fault {
 
     /// The name of the variant, without details.
     pub fn name(&self) -> String {
-        let text = format!("{self:?}");
+        let text = match self {
+            Fault::Machine(step) => format!("Machine{step:?}"),
+            _ => format!("{self:?}"),
+        };
         let end = text.find([' ', '(', '{']).unwrap_or(text.len());
         text[..end].to_owned()
     }

@@ -292,6 +292,12 @@ pub const EXPECTED: &[&str] = &[
     "write: several connections share an entry",
 ];
 
+/// Those that only supervised plans reach. No fault is aimed at them.
+pub const SUPERVISED: &[&str] = &[
+    "supervisor: a directory is set aside",
+    "supervisor: a founding is abandoned",
+];
+
 /// Whether a mark lies on the way of a command. Crowded plans aim mostly at those.
 pub fn is_step(mark: &str) -> bool {
     const STEPS: &[&str] = &[

@@ -13,4 +13,5 @@ pub mod plan;
 pub mod record;
 pub mod sites;
 pub mod span;
+pub mod supervised;
 mod target;

@@ -6,6 +6,7 @@
 
 use super::crowd::Crowd;
 use super::fault::Fault;
+use super::supervised::Supervised;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -160,6 +161,8 @@ pub struct Options {
     pub spares: Vec<Spare>,
     /// The group that each further server waits to join. Faults name them like spares.
     pub successors: Vec<u64>,
+    /// The machines run `holdfast start`, and all events are [`Fault::Machine`].
+    pub supervised: Option<Supervised>,
     /// The run ends with the load phase, to find a smaller plan sooner.
     pub safety_only: bool,
     /// The families of faults that are on; see [`super::fault::FAMILIES`].
@@ -294,6 +297,7 @@ impl Default for Options {
             shrinks: false,
             spares: Vec::new(),
             successors: Vec::new(),
+            supervised: None,
             safety_only: false,
             families: Vec::new(),
         }

@@ -122,6 +122,17 @@
 //! - I67: no job reaches two workers, and none is lost while the server of its pop lives. Checked
 //!   by `crowd::workers`.
 //! - I68: an outage neither ends a TTL early nor prolongs it. Checked by `crowd::tokens`.
+//! - I69: machines that run `holdfast start` neither lose nor double an acknowledged write. Checked
+//!   by `campaign::supervised`, at every reply and at the end.
+//! - I70: once a cluster has served, and while a listed machine has its directory, no other is
+//!   founded or acknowledges a write. Checked likewise, and at every start of a server.
+//! - I71: no group has two voters on one machine. I72: the controllers and group 1 never have
+//!   exactly two voters. Both are checked by `campaign::supervised`, at every change of members.
+//! - I73: a supervisor sets a directory aside only if its removal is committed, it never was a
+//!   member, or the cluster has never served. Checked whenever a supervisor does so.
+//! - I74: no supervisor exits or fails to stop. Within 300 s of healing every group has three
+//!   voters, and then every machine serves clients. Checked by `campaign::supervised`.
+//! - I75: a copy of a running machine's directory exits, and starts no server. Checked likewise.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 
@@ -135,13 +146,18 @@ const KEPT: usize = 16_384;
 /// Installs all checks on the trace of this run. Their memory survives crashes of nodes: what a
 /// node synced or did before its crash binds it afterwards.
 pub fn install() {
-    one_leader_per_term();
-    same_state_at_same_index();
+    install_agreement();
     super::ledger::install();
     super::reads::install();
     super::sessions::install();
     super::bounds::install();
     super::levels::install();
+}
+
+/// Installs I1 and I4, which need not have seen the beginning of a run.
+pub(super) fn install_agreement() {
+    one_leader_per_term();
+    same_state_at_same_index();
 }
 
 /// I1, election safety (§5.2): at most one leader per group and term.

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::Path;
 use walkdir::WalkDir;
 
-/// Seeds of `.ci/run`: 36 crowded plans, twelve mixed ones, and one of each focus.
+/// Seeds of `.ci/run`: 36 crowded or supervised plans, twelve mixed ones, and one of each focus.
 const SEEDS: u64 = 72;
 /// The first of them, which `cargo test` runs.
 const FIRST: u64 = 24;

@@ -4,6 +4,7 @@
 //! [`nemesis`] does what the plan lists, on [`machines`] and [`network`]. `traffic` uses the
 //! cluster meanwhile. [`healing`] ends the faults, and [`liveness`] waits until the cluster has
 //! converged. In a plan with spares `piloted` does, and in one with successors `succession`.
+//! A plan whose machines run `holdfast start` is carried out by `supervised` alone.
 
 mod aim;
 mod cluster;
@@ -29,6 +30,7 @@ pub mod rows;
 mod shrinking;
 mod sites;
 mod succession;
+mod supervised;
 mod synced;
 mod traffic;
 mod upgrade;
@@ -88,6 +90,9 @@ fn run_here(test: &str, plan: &Plan, whole: bool) -> Record {
 /// The whole run. It panics when an invariant is violated.
 async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     let options = &plan.options;
+    if let Some(machines) = options.supervised.clone() {
+        return supervised::body(plan.clone(), machines, observed, whole).await;
+    }
     let machines = bootstrap(&plan, &observed, whole).await;
     let cluster = &machines.cluster;
     let desk = cluster.nodes.client_node();

@@ -78,7 +78,8 @@ impl Ensemble {
     /// Expected coverage marks that were never hit.
     pub fn missing(&self) -> Vec<&'static str> {
         let missing = |mark: &&&str| !self.marks.contains_key(**mark);
-        marks::EXPECTED.iter().filter(missing).copied().collect()
+        let all = marks::EXPECTED.iter().chain(marks::SUPERVISED);
+        all.filter(missing).copied().collect()
     }
 
     /// Kinds of faults that were carried out and never took effect; empty while there are too few
@@ -249,7 +250,8 @@ mod tests {
         };
         ensemble.add(&ran("PowerCut", mark), &large);
         ensemble.add(&ran("PowerCut", mark), &small);
-        assert_eq!(ensemble.missing(), marks::EXPECTED[1..]);
+        let others = [&marks::EXPECTED[1..], marks::SUPERVISED].concat();
+        assert_eq!(ensemble.missing(), others);
         let report = ensemble.report(Duration::from_secs(4));
         let squeezed = report.split_whitespace().collect::<Vec<_>>().join(" ");
         for part in [
