@@ -95,7 +95,15 @@ fn read(data: &Path) -> Result<Option<Machine>, String> {
 fn find() -> Result<Option<Machine>, String> {
     let given = std::env::var_os("HOLDFAST_DATA").filter(|path| !path.is_empty());
     if let Some(data) = given {
-        return read(Path::new(&data));
+        let (data, is_meant) = (Path::new(&data), program_name() == "holdfast");
+        return match read(data)? {
+            // The image sets the variable for `kvctl` and the separate servers too.
+            None if is_meant && !data.join(UP_FILE).exists() => Err(format!(
+                "HOLDFAST_DATA names {}, where `holdfast start` has not run",
+                data.display()
+            )),
+            found => Ok(found),
+        };
     }
     let data = Path::new(DEFAULT_DATA);
     if data.join(FILE).exists() || data.join(UP_FILE).exists() {

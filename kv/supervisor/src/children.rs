@@ -42,6 +42,13 @@ impl Children {
         (self.identity(Program::Member).await?.bootstrapped).then_some(cluster)
     }
 
+    /// Whether one of the servers has ever met another member of its group.
+    pub(crate) async fn have_met_peers(&self) -> bool {
+        let controller = self.identity(Program::Controller).await;
+        let identities = [controller, self.identity(Program::Member).await];
+        (identities.iter().flatten()).any(|identity| !identity.met.is_empty())
+    }
+
     /// Starts a server unless it runs. Fails if it cannot run.
     pub(crate) async fn keep(
         &mut self,

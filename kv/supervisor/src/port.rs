@@ -107,7 +107,7 @@ impl Links {
         for address in machines {
             self.0.entry(address).or_insert_with_key(|address| {
                 let (hello, any) = (Arc::new(Hello::server), Arc::new(|_: &Hello| Ok(())));
-                Link::new(&address.supervisor(), Limits::default(), hello, any)
+                Link::new(address.supervisor(), Limits::default(), hello, any)
             });
         }
         let body = encode_versioned(&Request { host_name });

@@ -163,6 +163,7 @@ impl Supervisor {
         if self.status.address.is_none() {
             self.find_address(&round)?;
         }
+        self.note_peers().await?;
         let decision = founding::decide(&self.own, &round.heard());
         let obstacle = match (decision, self.status.address.clone()) {
             (Decision::Exit(obstacle), _) => return Err(obstacle.to_string()),
@@ -211,6 +212,20 @@ impl Supervisor {
             .chain(recorded.map(|record| &record.address));
         let host_name = is_unnamed.then(|| self.options.host_name.clone());
         self.links.ask(machines.cloned().collect(), host_name).await
+    }
+
+    /// Records that the cluster has another machine, if a server of this one has met a peer. That
+    /// machine may be outside the list, or may have come just before this supervisor stopped.
+    async fn note_peers(&mut self) -> Result<(), String> {
+        if let Some(mut record) = self.record.clone()
+            && let Stage::Member { has_peers, .. } = &mut record.stage
+            && !*has_peers
+            && self.children.have_met_peers().await
+        {
+            *has_peers = true;
+            self.save(record).await?;
+        }
+        Ok(())
     }
 
     fn find_address(&mut self, round: &Round) -> Result<(), String> {
@@ -376,8 +391,8 @@ impl Supervisor {
     ) -> Result<(), String> {
         let (ctrlers, is_member) = (&cluster.ctrlers, record.stage.cluster().is_some());
         // Until its own controller knows the cluster, a founder may reach that of an earlier one.
-        let controller = self.children.identity(Program::Controller);
-        if !is_member && controller.await.is_none_or(|it| it.cluster.is_none()) {
+        let controller = self.children.identity(Program::Controller).await;
+        if !is_member && controller.is_none_or(|it| it.cluster.is_none()) {
             return Err("the controllers must elect their first leader".to_owned());
         }
         if let Some(password) = self.options.password.as_ref().filter(|_| !cluster.has_user) {

@@ -17,7 +17,7 @@ pub fn bare(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if text.starts_with("KV_") || text.starts_with("CTRLER_") {
+        if ["KV_", "CTRLER_", "HOLDFAST_"].iter().any(|prefix| text.starts_with(prefix)) {
             command.env_remove(&name);
         }
     }

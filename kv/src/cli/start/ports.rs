@@ -65,7 +65,7 @@ impl Ports {
             .http_port
             .or(port.checked_add(HTTP + 1).map(|next| next - 1));
         let ports = Ports {
-            _claim: Some(is_free(&native.supervisor(), "--peer-port").await?).filter(|_| is_alone),
+            _claim: is_alone.then_some(is_free(&native.supervisor(), "--peer-port").await?),
             public,
             native,
             redis: flags.port,
