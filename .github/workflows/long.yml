@@ -13,8 +13,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [mutants, plans, searches, slow, autopilot, start, protected, imports, packages, newer, queues,
-          overload, follow, archive, real, docs, seed, sweep, matrix, containers, install, upgrade, fuzz]
+        part: [mutants, plans, searches, slow, autopilot, start, protected, machines, imports, packages, newer,
+          queues, overload, follow, archive, real, docs, seed, sweep, matrix, containers, install, upgrade, fuzz]
     steps:
       - uses: actions/checkout@v4
         with:
