@@ -62,6 +62,8 @@ mod released_data;
 mod replaced;
 mod scripts;
 mod signals;
+#[cfg(target_os = "linux")]
+mod start;
 mod stops;
 mod survival;
 #[cfg(target_os = "linux")]
