@@ -2,15 +2,16 @@
 //! exhaustively.
 //!
 //! ```text
-//!            all listed machines are empty          all founders' servers have met
-//!   Empty ─────────────────────────────▶ Founding ──────────────────────────────▶ Member
-//!    │ ▲                                     │                                      ▲
-//!    │ └──── a founder has lost its disk ────┘                                      │
-//!    └──────────────────────── a listed machine is a member ────────────────────────┘
+//!          all listed machines      all founders' servers have      two founders have checked,
+//!              are empty            met, or a founder is lost       and one has found all
+//!   Empty ───────────────▶ Founding ───────────────────▶ Checked ───────────────────▶ Member
+//!    │ ▲                      │                             │                           ▲
+//!    │ └── a founder is lost, ┴─ and no other can become a member                       │
+//!    └──────────────────────────── a listed machine is a member ────────────────────────┘
 //! ```
 //!
 //! A cluster serves clients only after all its founders are members ([`may_open`]). So a machine
-//! that is still founding has no client's write, and may begin anew.
+//! that is no member yet has no client's write, and may begin anew.
 
 use crate::address::{Address, listed};
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,16 @@ pub enum Stage {
         founders: Vec<Founder>,
         /// The cluster has, or has had, another machine.
         has_peers: bool,
+    },
+    /// Its servers have met those of the other founders, and it has heard how far those have come.
+    /// Any answer may be out of date, so the founders compare their results before one acts.
+    Checked {
+        /// The cluster that its controller knows.
+        cluster: ClusterId,
+        /// The founders, as in [`Stage::Founding`].
+        founders: Vec<Founder>,
+        /// All founders' servers had met. Otherwise a founder had lost its directory.
+        is_complete: bool,
     },
 }
 
@@ -116,7 +127,7 @@ impl Stage {
     pub fn cluster(&self) -> Option<ClusterId> {
         match self {
             Stage::Member { cluster, .. } => Some(*cluster),
-            Stage::Empty | Stage::Founding(_) => None,
+            Stage::Empty | Stage::Founding(_) | Stage::Checked { .. } => None,
         }
     }
 
@@ -124,8 +135,27 @@ impl Stage {
     pub fn founders(&self) -> &[Founder] {
         match self {
             Stage::Empty => &[],
-            Stage::Founding(founders) | Stage::Member { founders, .. } => founders,
+            Stage::Founding(founders)
+            | Stage::Checked { founders, .. }
+            | Stage::Member { founders, .. } => founders,
         }
+    }
+}
+
+impl Answer {
+    /// The cluster of a founder that is no member yet, once its servers have met all others.
+    fn founded(&self) -> Option<ClusterId> {
+        match self.stage {
+            Stage::Founding(_) => self.bootstrapped,
+            Stage::Checked { cluster, .. } => Some(cluster),
+            Stage::Empty | Stage::Member { .. } => None,
+        }
+    }
+
+    /// Whether the machine has begun to found or has joined, other than with these founders.
+    fn is_elsewhere(&self, founders: &[Founder]) -> bool {
+        self.stage != Stage::Empty
+            && (self.stage.cluster().is_some() || self.stage.founders() != founders)
     }
 }
 
@@ -133,10 +163,12 @@ impl Stage {
 pub fn decide(own: &Answer, heard: &Heard) -> Decision {
     match &own.stage {
         Stage::Empty => as_empty(own, heard),
-        Stage::Founding(founders) if founders.len() > 1 && own.list.is_empty() => {
-            Decision::Exit(Obstacle::NeedsList)
+        Stage::Founding(founders) | Stage::Checked { founders, .. } => {
+            match founders.len() > 1 && own.list.is_empty() {
+                true => Decision::Exit(Obstacle::NeedsList),
+                false => as_founder(own, founders, heard),
+            }
         }
-        Stage::Founding(founders) => as_founder(own, founders, heard),
         Stage::Member {
             has_peers: true, ..
         } if own.list.is_empty() => Decision::Exit(Obstacle::NeedsList),
@@ -214,7 +246,7 @@ fn founders(own: &Answer, heard: &Heard) -> Result<Vec<Founder>, Obstacle> {
         if answer.list != own.list {
             return Err(Obstacle::OtherList(address.clone(), answer.list.clone()));
         }
-        if matches!(&answer.stage, Stage::Founding(theirs) if *theirs != founders) {
+        if answer.is_elsewhere(&founders) {
             return Err(Obstacle::OtherFounding(address.clone()));
         }
     }
@@ -223,36 +255,57 @@ fn founders(own: &Answer, heard: &Heard) -> Result<Vec<Founder>, Obstacle> {
 }
 
 fn as_founder(own: &Answer, founders: &[Founder], heard: &Heard) -> Decision {
-    let (mut silent, mut unmet, mut is_broken) = (Vec::new(), Vec::new(), false);
-    let mut has_member = false;
-    for Founder { address, machine } in founders {
-        let answer = match *machine == own.machine {
-            true => Some(own),
-            false => heard.get(address),
-        };
-        let Some(answer) = answer else {
-            silent.push(address.clone());
-            continue;
-        };
-        has_member |= own.bootstrapped.is_some() && answer.stage.cluster() == own.bootstrapped;
-        is_broken |=
-            answer.machine != *machine || ![&Stage::Empty, &own.stage].contains(&&answer.stage);
-        if answer.bootstrapped.is_none() || answer.bootstrapped != own.bootstrapped {
-            unmet.push(address.clone());
+    // The other founders are silent, or still found with this machine, or are lost.
+    let (mut silent, mut present, mut has_lost) = (Vec::new(), Vec::new(), false);
+    for Founder { address, machine } in founders.iter().filter(|it| it.machine != own.machine) {
+        match heard.get(address) {
+            None => silent.push(address.clone()),
+            Some(it) if it.machine != *machine || it.is_elsewhere(founders) => has_lost = true,
+            Some(answer) => present.push((address, answer)),
         }
     }
-    // Once all founders have met, the cluster survives the loss of any of them.
-    let have_met = silent.is_empty() && unmet.is_empty() && !is_broken;
-    match own.bootstrapped {
-        Some(cluster) if has_member || have_met => Decision::Enter(Stage::Member {
+    let wait_for = |is_late: &dyn Fn(&Answer) -> bool| {
+        let late = present.iter().filter(|(_, answer)| is_late(answer));
+        let late = Vec::from_iter(late.map(|(address, _)| (*address).clone()));
+        match silent.is_empty() {
+            true => (!late.is_empty()).then_some(Decision::Wait(Obstacle::Bootstrapping(late))),
+            false => Some(Decision::Wait(Obstacle::Silent(silent.clone()))),
+        }
+    };
+    let Some(cluster) = own.founded() else {
+        // No founder has found all complete, because this one has never said that it is.
+        let unmet = founders.iter().map(|founder| founder.address.clone());
+        return wait_for(&|_| false).unwrap_or(match has_lost {
+            true => Decision::Abandon,
+            false => Decision::Wait(Obstacle::Bootstrapping(unmet.collect())),
+        });
+    };
+    let result = |answer: &Answer| match answer.stage {
+        Stage::Checked { is_complete, .. } => Some(is_complete),
+        _ => None,
+    };
+    // Two founders that have checked are a majority, and neither abandons while the other is there.
+    let mut results = present.iter().filter_map(|(_, answer)| result(answer));
+    let is_agreed = result(own).is_some_and(|own| results.any(|theirs| own || theirs));
+    let has_member = heard.values().any(|it| it.stage.cluster() == Some(cluster));
+    if founders.len() == 1 || is_agreed || has_member {
+        return Decision::Enter(Stage::Member {
             cluster,
             founders: founders.to_vec(),
             has_peers: founders.len() > 1,
-        }),
-        _ if !silent.is_empty() => Decision::Wait(Obstacle::Silent(silent)),
-        _ if is_broken => Decision::Abandon,
-        _ => Decision::Wait(Obstacle::Bootstrapping(unmet)),
+        });
     }
+    if result(own).is_some() {
+        // A founder that has not checked yet may still find all complete, by earlier answers.
+        return wait_for(&|answer| result(answer).is_none()).unwrap_or(Decision::Abandon);
+    }
+    let checked = Stage::Checked {
+        cluster,
+        founders: founders.to_vec(),
+        is_complete: !has_lost,
+    };
+    wait_for(&|answer| !has_lost && answer.founded() != Some(cluster))
+        .unwrap_or(Decision::Enter(checked))
 }
 
 fn as_sole_member(own: &Answer, cluster: ClusterId, heard: &Heard) -> Decision {

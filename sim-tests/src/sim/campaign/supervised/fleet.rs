@@ -176,7 +176,9 @@ impl Machine {
         };
         let stage = match self.record().map(|record| record.stage) {
             None | Some(Stage::Empty) => "empty".to_owned(),
-            Some(Stage::Founding(founders)) => format!("one of {} founders", founders.len()),
+            Some(Stage::Founding(founders) | Stage::Checked { founders, .. }) => {
+                format!("one of {} founders", founders.len())
+            }
             Some(Stage::Member { cluster, .. }) => format!("in cluster {cluster:032x}"),
         };
         let (name, ip, status) = (&self.name, self.ip(), &state.status);
