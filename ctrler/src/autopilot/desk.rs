@@ -80,6 +80,9 @@ impl Desk {
             Request::Order(number, order) => leading::reply(self.obey(number, &order, &by).await),
             Request::Offer(server, kind) => leading::reply(self.assign(server, kind).await),
             Request::Change(group, change) => change.make(&self.replica, group).await.to_bytes(),
+            Request::IsSupervised => {
+                leading::reply(self.overview(0).await.map(|it| it.is_supervised))
+            }
         }
     }
 
@@ -236,6 +239,7 @@ impl Desk {
             unconfirmed: record.unconfirmed as u32,
             outlook: found.outlook.clone(),
             log,
+            is_supervised: record.wanted_voters().is_some(),
         })
     }
 }

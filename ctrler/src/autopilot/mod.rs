@@ -46,13 +46,15 @@ pub enum Request {
     Offer(Server, bool),
     /// To the leader of the group with this number.
     Change(u64, Change),
+    /// To the leader of the controllers: asks for [`Overview::is_supervised`].
+    IsSupervised,
 }
 
 impl Request {
     /// The request in words, if it changes the cluster.
     pub fn audited(&self) -> Option<String> {
         match self {
-            Request::Overview(_) | Request::Offer(..) => None,
+            Request::Overview(_) | Request::Offer(..) | Request::IsSupervised => None,
             Request::Order(_, order) => Some(format!("autopilot: {}", words::order(order))),
             Request::Change(group, change) => Some(change.audited(*group)),
         }
@@ -67,6 +69,12 @@ pub async fn overview(
 ) -> Result<Overview, ClientError> {
     let request = Request::Overview(entries);
     (ctrlers.call_leader(CHANNEL, &request, false, deadline)).await
+}
+
+/// Whether the machines run `holdfast start`. Without an answer, they do not.
+pub async fn is_supervised(ctrlers: &Client, deadline: Duration) -> bool {
+    let answer = ctrlers.call_leader(CHANNEL, &Request::IsSupervised, false, deadline);
+    answer.await.unwrap_or(false)
 }
 
 /// Gives an order. It is carried out at most once.

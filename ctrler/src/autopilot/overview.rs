@@ -27,6 +27,10 @@ pub struct Overview {
     pub outlook: Outlook,
     /// The last entries of its log, the oldest first.
     pub log: Vec<Entry>,
+    /// The machines run `holdfast start`. Released builds read no longer overview, so only
+    /// [`is_supervised`](super::is_supervised) tells this to other processes.
+    #[serde(skip)]
+    pub is_supervised: bool,
 }
 
 /// A server that waits for a group.

@@ -118,7 +118,9 @@ impl Guarded {
             },
             report::CHANNEL | directory::CHANNEL => guard.check_user(peer)?,
             autopilot::CHANNEL => match decode_versioned(body) {
-                Some(autopilot::Request::Overview(_)) | None => guard.check_user(peer)?,
+                Some(autopilot::Request::Overview(_) | autopilot::Request::IsSupervised) | None => {
+                    guard.check_user(peer)?
+                }
                 Some(request) => return guard.check_admin(peer).map(|()| request.audited()),
             },
             cancel::CHANNEL => match decode_versioned(body) {

@@ -205,6 +205,7 @@ groups:
         expr: |
           max by (job) (holdfast_autopilot_spares{program="kv"}) == 0
           and on (job) holdfast_autopilot_mode{mode="on"} == 1
+          unless on (job) holdfast_autopilot_supervised == 1
         for: 1h
         labels: { severity: warning }
         annotations:

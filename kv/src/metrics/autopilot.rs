@@ -15,6 +15,8 @@ pub(super) fn add(sheet: &mut Sheet, overview: Option<Overview>) {
     for mode in [Mode::Off, Mode::Dry, Mode::On] {
         modes.whole(&[("mode", mode.name())], mode == overview.settings.mode);
     }
+    let help = "1 if the machines run `holdfast start`.";
+    (sheet.gauge("holdfast_autopilot_supervised", help)).whole(&[], overview.is_supervised);
     let spares = sheet.gauge(
         "holdfast_autopilot_spares",
         "Servers that wait for a group.",

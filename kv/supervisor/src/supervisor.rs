@@ -1,17 +1,17 @@
 //! The loop of a supervisor: it asks the other machines, decides, syncs, and then acts.
 
+mod serving;
+
 use crate::address::{Address, Program, listed};
-use crate::children::{Children, controllers};
-use crate::founding::{self, Answer, Decision, FOUNDERS, Obstacle, Stage};
+use crate::children::Children;
+use crate::founding::{self, Answer, Decision, Obstacle, Stage};
 use crate::host::{Host, Status};
 use crate::naming::Evidence;
 use crate::port::{Links, Port, Reply, Round};
 use crate::record::Record;
-use crate::setup::{self, ASK};
-use crate::upkeep::{self, Upkeep};
+
 use bytes::Bytes;
-use ctrler::autopilot::{self, Order};
-use ctrler_client::Client;
+use serving::Cluster;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{Arc, Mutex};
@@ -21,7 +21,7 @@ use world::Boxed;
 use world::clock::{Instant, now, sleep};
 use world::disk::Disk;
 use world::log_backoff::LogBackoff;
-use world::net::{Hello, Limits, Server};
+use world::net::{Limits, Server};
 use world::random::{random_u64, random_u128};
 use world::sync::lock;
 
@@ -31,6 +31,8 @@ const PAUSE_DIVISOR: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause while the machine waits for something.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The pause while it waits for nothing.
+const INTERVAL: Duration = Duration::from_secs(3);
 /// For how long a machine looks for itself among listed names that do not answer.
 const NAMING: Duration = Duration::from_secs(3);
 /// A wait is logged when it has lasted for this long, and again after this long if its reason has
@@ -101,16 +103,6 @@ struct Supervisor {
     reminders: LogBackoff,
 }
 
-/// What a supervisor has done for its cluster in this start.
-struct Cluster {
-    ctrlers: Client,
-    has_user: bool,
-    is_open: bool,
-    has_autopilot: bool,
-    upkeep: Upkeep,
-    strangers: LogBackoff,
-}
-
 impl Supervisor {
     async fn open(options: Options, disk: Disk, host: Arc<dyn Host>) -> Result<Supervisor, String> {
         let own_disk = disk.clone();
@@ -150,7 +142,7 @@ impl Supervisor {
                 Some(_) => {
                     (self.decided.elapsed() / PAUSE_DIVISOR).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
                 }
-                None => upkeep::INTERVAL,
+                None => INTERVAL,
             };
             self.report(waiting.filter(|_| self.decided.elapsed() >= QUIET))?;
             sleep(pause).await;
@@ -160,7 +152,7 @@ impl Supervisor {
     /// Makes one round. Returns what the machine waits for, if anything.
     async fn round(&mut self) -> Result<Option<String>, String> {
         let round = self.ask_all().await;
-        if self.status.address.is_none() {
+        if self.is_unnamed() {
             self.find_address(&round)?;
         }
         self.note_peers().await?;
@@ -203,7 +195,7 @@ impl Supervisor {
         if self.options.list.is_empty() {
             return Round::default();
         }
-        let is_unnamed = self.status.address.is_none();
+        let is_unnamed = self.is_unnamed();
         let founders = self.own.stage.founders().iter();
         let founders = founders.filter(|it| it.machine != self.own.machine && !self.status.is_open);
         let recorded = self.record.iter().filter(|_| is_unnamed);
@@ -212,6 +204,12 @@ impl Supervisor {
             .chain(recorded.map(|record| &record.address));
         let host_name = is_unnamed.then(|| self.options.host_name.clone());
         self.links.ask(machines.cloned().collect(), host_name).await
+    }
+
+    /// Whether the machine's address may still change in this start. A listed name may resolve
+    /// only after a while.
+    fn is_unnamed(&self) -> bool {
+        self.status.address.is_none() || self.record.is_none()
     }
 
     /// Records that the cluster has another machine, if a server of this one has met a peer. That
@@ -245,13 +243,9 @@ impl Supervisor {
         let others = round.replies().map(|(_, reply)| reply);
         let mut others = others.filter(|reply| has_looked && reply.answer.start != self.own.start);
         let told = others.find_map(|reply| reply.caller.as_ref());
-        let address = (self
-            .options
-            .address
-            .as_ref()
-            .or(evidence.address())
-            .cloned())
-        .or(told.map(|host| Address::new(host, self.options.listen.port)));
+        let told = told.map(|host| Address::new(host, self.options.listen.port));
+        let given = self.options.address.as_ref();
+        let address = given.or(evidence.address()).cloned().or(told);
         self.publish(|status| status.address = address)
     }
 
@@ -273,8 +267,10 @@ impl Supervisor {
         };
         let (machine, founders) = (record.address.to_string(), record.stage.founders());
         match (&self.own.stage, record.stage.cluster()) {
-            (_, None) if founders.len() == 1 => info!("founding a cluster of one machine"),
-            (_, None) => {
+            (Stage::Empty, None) if founders.len() == 1 => {
+                info!("founding a cluster of one machine")
+            }
+            (Stage::Empty, None) => {
                 let founders = listed(founders.iter().map(|founder| &founder.address));
                 info!(machine, "founding a cluster of {founders}");
             }
@@ -314,138 +310,6 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Keeps the servers running, and takes the next steps towards a complete cluster. Returns what
-    /// those wait for.
-    async fn serve(
-        &mut self,
-        mut record: Record,
-        address: &Address,
-        round: &Round,
-    ) -> Result<Option<String>, String> {
-        let known = self.cluster.as_ref().map(|it| it.ctrlers.controllers());
-        let known = known.filter(|known| !known.is_empty() && self.status.is_open);
-        // The recorded controllers may all have been replaced while this machine was down.
-        let mut latest = known.unwrap_or_else(|| {
-            [
-                record.controllers.clone(),
-                told_controllers(&record.stage, round),
-            ]
-            .concat()
-        });
-        latest.sort();
-        latest.dedup();
-        if latest != record.controllers {
-            record.controllers = latest;
-            // A full disk must not stop the servers. The next round tries again.
-            let _ = self.save(record.clone()).await;
-        }
-        let seeds = controllers(&record, address);
-        lock(&self.port.0).controllers = seeds.clone();
-        let mut cluster = self.cluster.take().unwrap_or_else(|| Cluster {
-            ctrlers: client(Vec::new(), None),
-            has_user: self.options.password.is_none(),
-            is_open: false,
-            has_autopilot: self.options.list.is_empty(),
-            upkeep: Upkeep::default(),
-            strangers: LogBackoff::default(),
-        });
-        if seeds != self.status.controllers || cluster.ctrlers.seeds().is_empty() {
-            cluster.ctrlers = client(seeds.clone(), record.stage.cluster());
-            self.publish(|status| status.controllers = seeds)?;
-        }
-        self.warn_of_strangers(&mut cluster.strangers, round);
-
-        let children = &mut self.children;
-        children.keep(Program::Controller, &record, address).await?;
-        // The member opens the Redis port, so in a new cluster it starts after the first user.
-        let has_peers = matches!(
-            record.stage,
-            Stage::Member {
-                has_peers: true,
-                ..
-            }
-        );
-        if has_peers || cluster.has_user {
-            children.keep(Program::Member, &record, address).await?;
-        }
-        let waiting = self
-            .set_up(&mut cluster, record, address, round)
-            .await
-            .err();
-        if has_peers {
-            let (children, ctrlers) = (&mut self.children, &cluster.ctrlers);
-            cluster.upkeep.round(children, ctrlers, address).await?;
-        }
-        self.publish(|status| status.is_open = cluster.is_open)?;
-        self.cluster = Some(cluster);
-        Ok(waiting)
-    }
-
-    /// Takes the steps that this start has not taken yet. The error is what the next one waits for.
-    async fn set_up(
-        &mut self,
-        cluster: &mut Cluster,
-        mut record: Record,
-        address: &Address,
-        round: &Round,
-    ) -> Result<(), String> {
-        let (ctrlers, is_member) = (&cluster.ctrlers, record.stage.cluster().is_some());
-        // Until its own controller knows the cluster, a founder may reach that of an earlier one.
-        let controller = self.children.identity(Program::Controller).await;
-        if !is_member && controller.is_none_or(|it| it.cluster.is_none()) {
-            return Err("the controllers must elect their first leader".to_owned());
-        }
-        if let Some(password) = self.options.password.as_ref().filter(|_| !cluster.has_user) {
-            setup::add_first_user(ctrlers, password).await?;
-            cluster.has_user = true;
-            return Err("the member starts".to_owned());
-        }
-        if !is_member {
-            return Err("the member starts".to_owned());
-        }
-        if record.address != *address {
-            for program in Program::ALL {
-                if let Some(own) = self.children.identity(program).await
-                    && own.bootstrapped
-                {
-                    setup::move_member(ctrlers, &own, address.of(program)).await?;
-                }
-            }
-            info!("the machine has moved from {} to {address}", record.address);
-            record.controllers = controllers(&record, address);
-            record.address = address.clone();
-            self.save(record).await?;
-        }
-        if !cluster.is_open && ctrlers.records(ASK).await.map_err(setup::text)?.is_empty() {
-            if !founding::may_open(&self.own, &round.heard()) {
-                let failures = round.failures();
-                return Err(format!("all founders must confirm the cluster{failures}"));
-            }
-            setup::join_first_group(ctrlers, address.of(Program::Member)).await?;
-        }
-        cluster.is_open = true;
-        if !cluster.has_autopilot {
-            let ordered = autopilot::order(ctrlers, Order::Supervise(FOUNDERS as u32), ASK).await;
-            ordered.map_err(setup::text)?;
-            cluster.has_autopilot = true;
-        }
-        Ok(())
-    }
-
-    fn warn_of_strangers(&self, warnings: &mut LogBackoff, round: &Round) {
-        let (own, heard) = (self.own.stage.cluster(), round.heard());
-        let stranger = founding::others(&self.own, &heard).find(|(_, answer)| {
-            (own.zip(answer.stage.cluster())).is_some_and(|(own, theirs)| own != theirs)
-        });
-        match stranger {
-            Some((at, _)) if warnings.is_due(now()) => {
-                warn!("{}", Obstacle::OtherCluster(at.clone()))
-            }
-            Some(_) => {}
-            None => warnings.over(),
-        }
-    }
-
     fn report(&mut self, waiting: Option<String>) -> Result<(), String> {
         match &waiting {
             Some(why) => {
@@ -468,15 +332,6 @@ impl Supervisor {
             false => self.children.host.publish(&self.status),
         }
     }
-}
-
-/// A client that only the controllers of `cluster` answer, if that is known.
-fn client(seeds: Vec<String>, cluster: Option<u128>) -> Client {
-    let hello = move || Hello {
-        cluster,
-        ..Hello::server()
-    };
-    Client::new(seeds, Arc::new(hello))
 }
 
 /// The controllers that the members of this stage's cluster know.

@@ -4,7 +4,7 @@
 //! directory is the copy to recover from.
 
 use crate::address::{Address, Program};
-use crate::children::Children;
+use crate::children::{Children, FIRST_GROUP};
 use crate::setup::ASK;
 use ctrler::autopilot::{self, Mode, Overview};
 use ctrler_client::Client;
@@ -13,22 +13,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use world::clock::{Instant, now};
 use world::net::{Hello, Limits, Link};
 
-/// The time between two rounds of upkeep.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(3);
 /// Directories that were set aside are deleted when all groups have been whole for so long.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
-/// The rounds in a row for which a server must have waited for an admission that is not planned.
-const UNPLANNED_ROUNDS: u32 = 3;
+/// For how long a server must have seemed given up. An overview may be older than its assignment.
+const GIVEN_UP: Duration = Duration::from_secs(10);
 
 /// What the rounds of upkeep have seen.
 #[derive(Default)]
 pub(crate) struct Upkeep {
-    /// For how long all groups have been whole since a directory was last set aside.
-    whole: Duration,
-    /// The rounds in a row in which the autopilot had no plan to admit each server.
-    unplanned: BTreeMap<Program, u32>,
+    /// Since when all groups have been whole, and no directory was set aside.
+    whole: Option<Instant>,
+    /// Since when each server has seemed given up.
+    given_up: BTreeMap<Program, Instant>,
 }
 
 impl Upkeep {
@@ -39,15 +38,21 @@ impl Upkeep {
         ctrlers: &Client,
         address: &Address,
     ) -> Result<(), String> {
+        // This request also keeps the client's addresses of the controllers up to date.
+        let overview = autopilot::overview(ctrlers, 0, ASK).await.ok();
         for program in Program::ALL {
+            let since = self.given_up.remove(&program).unwrap_or_else(now);
             let identity = children.identity(program).await;
             let Some(identity) = identity.filter(|identity| identity.group != SPARE) else {
                 continue;
             };
             let own = address.of(program);
-            let is_unneeded = match identity.bootstrapped {
-                true => is_removed(&own, &identity).await,
-                false => self.is_given_up(program, ctrlers, &own).await,
+            let is_unneeded = match &overview {
+                Some(overview) if is_given_up(&own, &identity, overview, ctrlers).await => {
+                    self.given_up.insert(program, since);
+                    since.elapsed() >= GIVEN_UP
+                }
+                _ => identity.bootstrapped && is_removed(&own, &identity).await,
             };
             if !is_unneeded {
                 continue;
@@ -58,39 +63,41 @@ impl Upkeep {
             if last.is_some_and(|last| last.bootstrapped == identity.bootstrapped) {
                 world::mark!("supervisor: a directory is set aside");
                 children.host.set_aside(program)?;
-                self.whole = Duration::ZERO;
-                info!(
-                    "group {} no longer needs {own}, which becomes a spare",
-                    identity.group
-                );
+                self.whole = None;
+                let group = identity.group;
+                info!("group {group} no longer needs {own}, which becomes a spare");
             }
         }
-        if children.host.has_set_aside()
-            && let Ok(overview) = autopilot::overview(ctrlers, 0, ASK).await
-        {
-            self.whole = match is_whole(&overview) {
-                true => self.whole + INTERVAL,
-                false => Duration::ZERO,
-            };
-            if self.whole >= KEPT {
-                self.whole = Duration::ZERO;
-                if let Err(why) = children.host.delete_set_aside() {
-                    warn!("the directories of former members stay: {why}");
-                }
+        if let Some(overview) = &overview {
+            self.whole = is_whole(overview).then(|| self.whole.unwrap_or_else(now));
+            if self
+                .whole
+                .take_if(|since| since.elapsed() >= KEPT)
+                .is_some()
+                && children.host.has_set_aside()
+                && let Err(why) = children.host.delete_set_aside()
+            {
+                warn!("the directories of former members stay: {why}");
             }
         }
         Ok(())
     }
+}
 
-    /// Whether the autopilot has given a spare a group, and has then abandoned its admission.
-    async fn is_given_up(&mut self, program: Program, ctrlers: &Client, own: &str) -> bool {
-        let overview = autopilot::overview(ctrlers, 0, ASK).await;
-        let is_unplanned = overview.is_ok_and(|it| it.copies.iter().all(|copy| copy.1 != own));
-        let rounds = self.unplanned.remove(&program).unwrap_or(0) + 1;
-        if is_unplanned && rounds < UNPLANNED_ROUNDS {
-            self.unplanned.insert(program, rounds);
-        }
-        is_unplanned && rounds >= UNPLANNED_ROUNDS
+/// Whether the autopilot has given a spare a group, and has then abandoned its admission, or that
+/// whole group before it joined. Such a server has no client's data.
+async fn is_given_up(
+    own: &str,
+    identity: &Identity,
+    overview: &Overview,
+    ctrlers: &Client,
+) -> bool {
+    let group = identity.group;
+    let is_planned = overview.copies.iter().any(|(_, address)| address == own);
+    match identity.bootstrapped {
+        false => !is_planned,
+        true if group <= FIRST_GROUP || identity.cluster.is_some() => false,
+        true => overview.forming != Some(group) && ctrlers.record(group, ASK).await == Ok(None),
     }
 }
 

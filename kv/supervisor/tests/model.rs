@@ -224,7 +224,8 @@ impl Model {
         (matches!(answer.stage, Stage::Founding(_)) && answer.bootstrapped.is_none())
             .then_some(())?;
         let [own, peer] = [at, other].map(|at| state.machines[at].server);
-        let votes = |it: Server| it.met.iter().filter(|id| **id != 0).count() == it.voters.into();
+        let votes =
+            |it: Server| it.met.iter().filter(|id| **id != 0).count() == usize::from(it.voters);
         let needs_no_peer = own.cluster.is_some() || own.voters == 1;
         let have_met = own.met[other] == self.id(state, other) && peer.met[at] == own.met[at];
         (votes(own) && votes(peer) && have_met && needs_no_peer == (at == other)).then_some(())?;

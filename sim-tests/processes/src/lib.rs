@@ -17,7 +17,10 @@ pub fn bare(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if ["KV_", "CTRLER_", "HOLDFAST_"].iter().any(|prefix| text.starts_with(prefix)) {
+        if ["KV_", "CTRLER_", "HOLDFAST_"]
+            .iter()
+            .any(|prefix| text.starts_with(prefix))
+        {
             command.env_remove(&name);
         }
     }

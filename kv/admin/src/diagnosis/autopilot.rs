@@ -7,6 +7,7 @@ use ctrler::autopilot::{Mode, Overview, Waiting};
 
 const SPARE: &str = "kv --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
 const CONTROLLER: &str = "ctrler --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
+const MACHINE: &str = "holdfast start --join HOST,HOST,HOST";
 const CONFIRM_ADVICE: &str = "Put the addresses that `kvctl member list 0` prints into --ctrlers \
                               of all servers and clients, and then:";
 const CONFIRM: &str = "kvctl autopilot confirm";
@@ -21,11 +22,12 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         return Vec::new();
     };
     let waits = &overview.outlook.waits;
-    let mut findings = Vec::from_iter(waits.iter().filter_map(waiting));
+    let mut findings = Vec::from_iter(waits.iter().filter_map(|wait| waiting(overview, wait)));
     let is_named = |cause: &str| waits.iter().any(|wait| wait.cause == cause);
+    // Three machines are a complete cluster, and a further one is started when it is needed.
     if overview.spares.iter().all(|one| one.is_controller)
         && !is_named("no-spare")
-        && !is_named("few-machines")
+        && !overview.is_supervised
     {
         let problem =
             "there is no spare, so the autopilot cannot replace the next member that fails.";
@@ -47,10 +49,15 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
 }
 
 /// `None`: it passes by itself, an operator wants it, or another check reports it.
-fn waiting(wait: &Waiting) -> Option<Finding> {
+fn waiting(overview: &Overview, wait: &Waiting) -> Option<Finding> {
     let (name, spare) = match wait.group {
         0 => ("the controllers".to_owned(), CONTROLLER),
         group => (format!("group {group}"), SPARE),
+    };
+    let spare = if overview.is_supervised {
+        MACHINE
+    } else {
+        spare
     };
     let mend = match wait.cause.as_str() {
         "copies" | "maintenance" | "unsettled" | "no-majority" => return None,
@@ -66,7 +73,7 @@ fn waiting(wait: &Waiting) -> Option<Finding> {
         ),
         "few-machines" => (
             "Start another machine with the same line as the others:",
-            "holdfast start --join HOST,HOST,HOST",
+            MACHINE,
         ),
         "unconfirmed" => (CONFIRM_ADVICE, CONFIRM),
         "outage" => ("Mend the network, or start the servers:", "kvctl status"),

@@ -112,11 +112,16 @@ impl Surveyor {
             Some(glance) => (glance.decisions, self.patience(), Semaphore::MAX_PERMITS),
             None => (DECISIONS, deadline, MAX_ASKED),
         };
-        let (read, level, autopilot) = tokio::join!(
+        let (read, level, autopilot, is_supervised) = tokio::join!(
             self.read_controllers(),
             ctrlers.level(deadline),
-            ctrler::autopilot::overview(&ctrlers, decisions, patience)
+            ctrler::autopilot::overview(&ctrlers, decisions, patience),
+            ctrler::autopilot::is_supervised(&ctrlers, patience)
         );
+        let autopilot = autopilot.map(|overview| ctrler::autopilot::Overview {
+            is_supervised,
+            ..overview
+        });
         for (id, known) in &mut self.known {
             if *id == 0 || self.glance.is_none() {
                 known.extend(ctrlers.finder().addresses(*id, &[]));
