@@ -190,6 +190,7 @@ impl Core {
             out: Output::default(),
         };
         core.draw_timeout();
+        core.hasten_sole_voter();
         core
     }
 
@@ -351,6 +352,7 @@ impl Core {
         }
         if !self.bootstrapped {
             why!(self, "the initial members have met -> may vote");
+            self.hasten_sole_voter();
         }
         self.bootstrapped = true;
     }

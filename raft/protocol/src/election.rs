@@ -64,6 +64,13 @@ impl Core {
         self.timeout = ticks + (self.rng.next_u64() % u64::from(ticks)) as u32;
     }
 
+    /// Lets the only voter of a group campaign at its next tick. It has no leader to wait for.
+    pub(crate) fn hasten_sole_voter(&mut self) {
+        if self.log.membership().all_voters() == [self.id].into() {
+            self.timeout = 1;
+        }
+    }
+
     /// Asks the others whether they would vote for this node. Nobody's term changes, so a node that
     /// cannot win does not disturb a live leader (thesis §9.6).
     fn pre_campaign(&mut self) {

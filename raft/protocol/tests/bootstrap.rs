@@ -69,3 +69,20 @@ fn a_group_commits_as_soon_as_the_member_is_bootstrapped() {
     }
     assert_eq!(cluster.core(1).status().commit, commit + 20);
 }
+
+#[test]
+fn a_sole_voter_stands_at_its_first_tick_and_one_of_three_waits() {
+    for (nodes, role) in [(1, Role::Candidate), (3, Role::Follower)] {
+        let mut restarted = Solo::new(nodes, &[1], 1);
+        let mut new = Solo::from(Start {
+            base: SnapshotMeta::default(),
+            bootstrapped: false,
+            ..start(nodes, &[], 0)
+        });
+        new.step(Input::Bootstrapped(membership(nodes)));
+        for solo in [&mut restarted, &mut new] {
+            solo.step(Input::Tick);
+            assert_eq!(solo.core.status().role, role);
+        }
+    }
+}
