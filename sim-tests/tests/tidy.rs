@@ -85,7 +85,7 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
             complain(number, "that is off here: use `world::check!`".into());
         }
         let next = lines.get(number).map_or("", |next| next.trim());
-        if trimmed.contains(&choice) && next != "biased;" {
+        if trimmed.contains(&choice) && !trimmed.contains("cfg_select") && next != "biased;" {
             complain(number, "`select!` without `biased` does not replay".into());
         }
         for mark in unfinished() {

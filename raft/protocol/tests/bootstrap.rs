@@ -1,7 +1,7 @@
 //! A member of a group that is not bootstrapped yet: it takes entries in, but promises nothing.
 
-use crate::support::Cluster;
 use crate::support::solo::*;
+use crate::support::{Cluster, membership};
 use raft_protocol::*;
 
 /// The answer to a heartbeat of node 2.
