@@ -215,6 +215,8 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
                 .nodes
                 .clock_jump(key, Duration::from_millis(options.head_start_ms));
         }
+        // A server takes the jump for a stall, and closes its connections when it notices that.
+        sleep(Duration::from_secs(1)).await;
     }
     let joining = Vec::from_iter(1 + u64::from(options.first_release)..=options.joined);
     if !joining.is_empty() {
