@@ -51,7 +51,7 @@ fn an_empty_machine_that_hears_two_clusters_joins_neither() {
 }
 
 #[test]
-fn a_directory_that_has_had_company_needs_a_list() {
+fn a_directory_that_has_had_peers_needs_a_list() {
     let founder = |at: usize| Founder {
         address: address(at),
         machine: at as u128,

@@ -41,7 +41,7 @@ impl Mover {
     pub async fn report_addresses(&self) {
         // Era and addresses of the last report. (The index rises with the log.)
         let mut reported = None;
-        let mut pause = FIRST_PAUSE;
+        let (mut pause, replica) = (FIRST_PAUSE, self.replica.clone());
         loop {
             sleep(POLL).await;
             let present = self.replica.committed_addresses();
@@ -53,6 +53,7 @@ impl Mover {
             };
             let present = Some((era, addresses));
             if reported == present {
+                replica.changed().await;
                 continue;
             }
             let Some(pending_work) = self.pending_work().await else {

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_had_company_is_not_stopped() {
+    fn a_member_that_has_had_peers_is_not_stopped() {
         let founder = crate::identity::fresh(1, 1, 5);
         let is_alone = |change: fn(&mut Identity, &mut Membership)| {
             let (mut own, mut membership) = (founder.clone(), Membership::default());
