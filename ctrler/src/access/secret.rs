@@ -54,7 +54,11 @@ impl ClusterSecret {
         }))
     }
 
-    fn save(&self, disk: &Disk) -> std::io::Result<()> {
+    /// Writes the file, unless it has these contents.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn save(&self, disk: &Disk) -> std::io::Result<()> {
         if ClusterSecret::load(disk)?.as_ref() == Some(self) {
             return Ok(());
         }

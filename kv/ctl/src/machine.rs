@@ -36,8 +36,8 @@ pub struct Machine {
     pub tls: Option<[PathBuf; 3]>,
     /// The file with the cluster's secret. It may not exist yet.
     pub secret_file: PathBuf,
-    /// For whom the machine waits, and why.
-    pub waiting: Option<String>,
+    /// For whom the machine waits, or that its supervisor has ended.
+    pub note: Option<String>,
 }
 
 /// The name under which this program was started: `holdfast` or `kvctl`.
@@ -137,15 +137,14 @@ pub fn direct(
     let Some(machine) = find().map_err(Failure::no)? else {
         return Ok(());
     };
-    let waiting = (machine.waiting.as_ref()).map(|why| format!("this machine waits: {why}"));
     if machine.controllers.is_empty() {
         return Err(Failure {
-            message: waiting.unwrap_or_else(|| "this machine has no cluster yet".to_owned()),
+            message: (machine.note).unwrap_or_else(|| "this machine has no cluster yet".to_owned()),
             code: exit::UNAVAILABLE,
         });
     }
-    if let Some(waiting) = waiting {
-        let _ = writeln!(io::stderr(), "note: {waiting}");
+    if let Some(note) = machine.note {
+        let _ = writeln!(io::stderr(), "note: {note}");
     }
     login.complete(machine.tls, machine.secret_file);
     common.ctrlers.0 = machine.controllers;

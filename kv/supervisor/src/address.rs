@@ -71,6 +71,11 @@ impl Address {
         })
     }
 
+    /// Whether the host is a name, and no IP address.
+    pub(crate) fn is_name(&self) -> bool {
+        self.supervisor().parse::<std::net::SocketAddr>().is_err()
+    }
+
     /// Where the machine's controller or member is reached, "host:port".
     pub fn of(&self, program: Program) -> String {
         match program {

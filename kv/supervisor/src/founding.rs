@@ -15,7 +15,7 @@
 
 use crate::address::{Address, listed};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The machines that found a cluster together, and the voters of each of its groups.
@@ -116,8 +116,8 @@ pub enum Obstacle {
     Bootstrapping(Vec<Address>),
     /// These machines are members of different clusters.
     TwoClusters([(Address, ClusterId); 2]),
-    /// This machine has another cluster than the deciding one, which is a cluster of one.
-    OtherCluster(Address),
+    /// These machines have another cluster than the deciding one.
+    OtherCluster(Vec<Address>),
     /// The deciding machine has had peers, and has no list.
     NeedsList,
 }
@@ -310,13 +310,13 @@ fn as_founder(own: &Answer, founders: &[Founder], heard: &Heard) -> Decision {
 
 fn as_sole_member(own: &Answer, cluster: ClusterId, heard: &Heard) -> Decision {
     let decided = others(own, heard).filter(|(_, answer)| answer.stage != Stage::Empty);
-    let (peers, strangers): (BTreeSet<_>, BTreeSet<_>) = decided
-        .map(|(address, _)| address)
-        .partition(|address| heard[*address].stage.cluster() == Some(cluster));
-    match strangers.first() {
-        Some(stranger) => Decision::Exit(Obstacle::OtherCluster((*stranger).clone())),
-        None if peers.is_empty() => Decision::Stay,
-        None => Decision::Enter(Stage::Member {
+    let (peers, strangers): (Vec<_>, Vec<_>) = decided
+        .map(|(address, _)| address.clone())
+        .partition(|address| heard[address].stage.cluster() == Some(cluster));
+    match (&peers[..], &strangers[..]) {
+        (_, [_, ..]) => Decision::Exit(Obstacle::OtherCluster(strangers)),
+        ([], []) => Decision::Stay,
+        (_, []) => Decision::Enter(Stage::Member {
             cluster,
             founders: own.stage.founders().to_vec(),
             has_peers: true,
@@ -368,13 +368,15 @@ impl fmt::Display for Obstacle {
             Obstacle::TwoClusters([(one, first), (other, second)]) => write!(
                 f,
                 "{one} belongs to cluster {first:032x}, and {other} to cluster {second:032x}. \
-                 Clusters never merge: stop the one whose data you do not need, and empty its \
-                 directories"
+                 Clusters never merge: stop all machines of the one whose data you do not need, \
+                 and empty their data directories"
             ),
-            Obstacle::OtherCluster(machine) => write!(
+            Obstacle::OtherCluster(machines) => write!(
                 f,
-                "{machine} has another cluster than this machine, and clusters never merge. Keep \
-                 the one whose data you need, and empty the data directory of the other"
+                "this machine has a cluster with its own data, there is another on {}, and \
+                 clusters never merge. Decide whose data you need. Stop all machines of the other \
+                 cluster, and empty all their data directories before you start any of them again",
+                listed(machines)
             ),
             Obstacle::NeedsList => f.write_str(
                 "this directory belongs to a cluster of several machines, so it starts only with \

@@ -26,7 +26,7 @@ impl Evidence<'_> {
         let leads_here = |at: &Address| self.heard.get(at).map(|it| it.start == self.own.start);
         let list = &self.own.list;
         let holds = |at: &&Address| match list.contains(at) {
-            true => leads_here(at) != Some(false),
+            true => leads_here(at).unwrap_or(at.is_name()),
             // A machine that ran alone has recorded loopback, which leads here only from here.
             false => leads_here(at) == Some(true) && at.host != "127.0.0.1",
         };
@@ -49,7 +49,7 @@ mod tests {
         let answer = |machine, start| Answer {
             machine,
             start,
-            list: vec![at("a"), at("b")],
+            list: vec![at("a"), at("b"), at("10.0.0.3")],
             stage: Stage::Empty,
             bootstrapped: None,
         };
@@ -71,6 +71,7 @@ mod tests {
         assert_eq!(name("a", &[("a", 2, 2)]), None);
         assert_eq!(name("d", &[("d", 1, 1)]).as_deref(), Some("d"));
         assert_eq!(name("d", &[]), None);
+        assert_eq!(name("10.0.0.3", &[("b", 2, 2)]), None);
         assert_eq!(name("127.0.0.1", &[("127.0.0.1", 1, 1)]), None);
     }
 

@@ -1,6 +1,6 @@
 //! The port on which supervisors ask each other what they have decided.
 
-use crate::address::Address;
+use crate::address::{Address, listed};
 use crate::founding::{Answer, Heard};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -24,6 +24,8 @@ const ASK: Duration = Duration::from_secs(1);
 struct Request {
     /// The caller's host name, while the caller does not know its address.
     host_name: Option<String>,
+    /// The digest of the caller's password, while the caller is empty. Its salt comes first.
+    password: Option<(u64, String)>,
 }
 
 /// The reply to a [`Request`]. The order of fields is the wire format.
@@ -35,10 +37,20 @@ pub(crate) struct Reply {
     /// How this machine reaches the caller: by the host name of the request if that leads to the
     /// caller, or else by its IP address.
     pub(crate) caller: Option<String>,
+    /// This machine has no cluster yet, and another password than the request.
+    pub(crate) has_other_password: bool,
+}
+
+fn digest(salt: u64, password: Option<&Bytes>) -> String {
+    let password = password.map_or(&[][..], |password| password);
+    ctrler::access::password::digest(&[&salt.to_le_bytes(), password].concat())
 }
 
 /// Answers with the reply that the supervisor has last put here.
-pub(crate) struct Port(pub(crate) Mutex<Reply>);
+pub(crate) struct Port {
+    pub(crate) reply: Mutex<Reply>,
+    pub(crate) password: Option<Bytes>,
+}
 
 impl Service for Port {
     fn welcome(&self, peer: &Hello) -> Result<Hello, String> {
@@ -54,7 +66,11 @@ impl Service for Port {
 
     fn call(&self, peer: &Hello, channel: u8, _: Duration, body: Bytes) -> BoxFuture<Bytes> {
         let request = decode_versioned::<Request>(&body).filter(|_| channel == CHANNEL);
-        let (mut reply, from) = (lock(&self.0).clone(), peer.origin.address);
+        let (mut reply, from) = (lock(&self.reply).clone(), peer.origin.address);
+        // A member compares nothing, or callers could guess the password of a cluster with data.
+        let theirs = request.as_ref().and_then(|it| it.password.as_ref());
+        reply.has_other_password = reply.answer.stage.cluster().is_none()
+            && theirs.is_some_and(|(salt, it)| *it != digest(*salt, self.password.as_ref()));
         Box::pin(async move {
             let Some(request) = request else {
                 return Bytes::new();
@@ -88,7 +104,23 @@ impl Round {
     /// Why machines have not answered, as the end of a sentence.
     pub(crate) fn failures(&self) -> String {
         let failures = self.0.values().filter_map(|reply| reply.as_ref().err());
-        failures.map(|why| format!("; {why}")).collect()
+        let failures = String::from_iter(failures.map(|why| format!("; {why}")));
+        match failures.contains(DENIED) {
+            true => failures + "; all machines need --certs with a copy of the same directory",
+            false => failures,
+        }
+    }
+
+    /// Why the machines must not found a cluster together. Any of them may add its first user.
+    pub(crate) fn other_passwords(&self) -> Option<String> {
+        let others = self.replies().filter(|(_, reply)| reply.has_other_password);
+        let others = listed(others.map(|(address, _)| address));
+        (!others.is_empty()).then(|| {
+            format!(
+                "this machine has another password than {others}: to found a cluster, all machines \
+                 need the same"
+            )
+        })
     }
 }
 
@@ -97,11 +129,12 @@ impl Round {
 pub(crate) struct Links(BTreeMap<Address, Link>);
 
 impl Links {
-    /// Asks these machines, all at once.
+    /// Asks these machines, all at once. They compare `password` with their own, if it is given.
     pub(crate) async fn ask(
         &mut self,
         machines: BTreeSet<Address>,
         host_name: Option<String>,
+        password: Option<&Option<Bytes>>,
     ) -> Round {
         self.0.retain(|address, _| machines.contains(address));
         for address in machines {
@@ -110,7 +143,12 @@ impl Links {
                 Link::new(address.supervisor(), Limits::default(), hello, any)
             });
         }
-        let body = encode_versioned(&Request { host_name });
+        let salt = world::random::random_u64();
+        let password = password.map(|password| (salt, digest(salt, password.as_ref())));
+        let body = encode_versioned(&Request {
+            host_name,
+            password,
+        });
         let replies = join_all(self.0.values().map(|link| ask(link, body.clone()))).await;
         Round(self.0.keys().cloned().zip(replies).collect())
     }

@@ -3,7 +3,7 @@
 mod serving;
 
 use crate::address::{Address, Program, listed};
-use crate::children::Children;
+use crate::children::{Children, controllers};
 use crate::founding::{self, Answer, Decision, Obstacle, Stage};
 use crate::host::{Host, Status};
 use crate::naming::Evidence;
@@ -64,7 +64,8 @@ pub fn run(
     shutdown: Boxed<'static, ()>,
 ) -> Boxed<'static, Result<(), String>> {
     Box::pin(async move {
-        let mut supervisor = Supervisor::open(options, disk, host).await?;
+        let mut supervisor = Supervisor::open(options, disk, host.clone()).await?;
+        host.publish(&supervisor.status)?;
         let serving = match supervisor.options.list.is_empty() {
             true => Box::pin(pending()),
             false => {
@@ -118,16 +119,25 @@ impl Supervisor {
             answer: own.clone(),
             controllers: Vec::from_iter(record.iter().flat_map(|it| it.controllers.clone())),
             caller: None,
+            has_other_password: false,
+        };
+        let port = Arc::new(Port {
+            reply: Mutex::new(reply),
+            password: options.password.clone(),
+        });
+        let status = Status {
+            controllers: (record.iter().flat_map(|it| controllers(it, &it.address))).collect(),
+            ..Status::default()
         };
         Ok(Supervisor {
             options,
             disk,
             children: Children::new(host),
-            port: Arc::new(Port(Mutex::new(reply))),
+            port,
             links: Links::default(),
             own,
             record,
-            status: Status::default(),
+            status,
             decided: now(),
             cluster: None,
             logged: (String::new(), now()),
@@ -161,6 +171,9 @@ impl Supervisor {
             (Decision::Exit(obstacle), _) => return Err(obstacle.to_string()),
             (Decision::Wait(obstacle), _) => Some(obstacle),
             (Decision::Stay, _) | (_, None) => None,
+            (Decision::Enter(Stage::Founding(_)), _) if let Some(why) = round.other_passwords() => {
+                return Ok(Some(why));
+            }
             (Decision::Enter(stage), Some(address)) => {
                 self.enter(stage, address, &round).await?;
                 return Ok(Some("its servers start".to_owned()));
@@ -171,7 +184,11 @@ impl Supervisor {
             }
         };
         let waiting = match (self.status.address.clone(), self.record.clone()) {
-            (Some(address), Some(record)) => self.serve(record, &address, &round).await?,
+            (Some(address), Some(record)) => {
+                let own = round.0.get(&address).and_then(|reply| reply.as_ref().err());
+                let astray = own.map(|why| format!("{address} must lead to this machine: {why}"));
+                self.serve(record, &address, &round).await?.or(astray)
+            }
             _ => Some(format!(
                 "no name in --join {} leads to this machine, and no other machine says how it is \
                  reached: pass --address{}",
@@ -190,7 +207,7 @@ impl Supervisor {
     async fn ask_all(&mut self) -> Round {
         if matches!(self.own.stage, Stage::Founding(_)) {
             self.own.bootstrapped = self.children.bootstrapped().await;
-            lock(&self.port.0).answer = self.own.clone();
+            lock(&self.port.reply).answer = self.own.clone();
         }
         if self.options.list.is_empty() {
             return Round::default();
@@ -203,7 +220,9 @@ impl Supervisor {
             .chain(founders.map(|founder| &founder.address))
             .chain(recorded.map(|record| &record.address));
         let host_name = is_unnamed.then(|| self.options.host_name.clone());
-        self.links.ask(machines.cloned().collect(), host_name).await
+        let password = self.record.is_none().then_some(&self.options.password);
+        let machines = machines.cloned().collect();
+        self.links.ask(machines, host_name, password).await
     }
 
     /// Whether the machine's address may still change in this start. A listed name may resolve
@@ -287,7 +306,7 @@ impl Supervisor {
         done.map_err(|error| error.to_string())?;
         self.own.stage = record.stage.clone();
         self.record = Some(record);
-        lock(&self.port.0).answer = self.own.clone();
+        lock(&self.port.reply).answer = self.own.clone();
         Ok(())
     }
 
@@ -305,7 +324,7 @@ impl Supervisor {
         removed.map_err(|error| error.to_string())?;
         (self.own.machine, self.own.stage) = (random_u128(), Stage::Empty);
         (self.own.bootstrapped, self.record, self.cluster) = (None, None, None);
-        lock(&self.port.0).answer = self.own.clone();
+        lock(&self.port.reply).answer = self.own.clone();
         self.decided = now();
         Ok(())
     }

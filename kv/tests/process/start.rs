@@ -343,3 +343,30 @@ fn two_clusters_of_one_do_not_merge() {
         answers(&mut machine.redis(&ANYBODY), "get k", &name);
     }
 }
+
+#[test]
+fn machines_with_different_passwords_found_nothing_and_say_so() {
+    let _turn = turn();
+    let site = Site::new();
+    let mut machines = [0, 1, 2].map(|number| site.machine(number));
+    let start = |machine: &mut Machine, password: &str| {
+        let mut command = machine.command(&[&site.join(), "--insecure"]);
+        command.env("HOLDFAST_PASSWORD", password);
+        machine.server.start_as(command);
+    };
+    for (machine, password) in machines.iter_mut().zip([PASSWORD, PASSWORD, "another"]) {
+        start(machine, password);
+    }
+    let odd = format!("another password than 127.0.0.1:{}", site.peer_port(2));
+    until("the first machine names the third", PATIENCE, || {
+        machines[0].server.said().contains(&odd).then_some(())
+    });
+    assert!(machines.iter().all(|machine| machine.children().is_empty()));
+    machines[2].server.kill();
+    start(&mut machines[2], PASSWORD);
+    let visitor = Visitor {
+        login: Some(("default", PASSWORD)),
+        ..ANYBODY
+    };
+    answers(&mut machines[2].redis(&visitor), "set a 1", "OK");
+}

@@ -121,15 +121,20 @@ impl Credentials {
             login: Login::Server,
         });
         let kept = ClusterSecret::load(&own.data).map_err(|error| error.to_string())?;
-        let kept = kept.map(|it| it.secret);
+        let proposed = |secret| ClusterSecret {
+            secret,
+            is_everywhere: false,
+        };
         let given = match (&flags.secret_file, &flags.join, password) {
-            (Some(path), ..) => Some(Secret::read(path)?),
+            (Some(path), ..) => Some(proposed(Secret::read(path)?)),
             _ if own.tls.is_some() => kept,
-            (None, None, _) => kept.or_else(|| Some(Secret::random())),
-            // Several machines without TLS have only the password in common.
+            (None, None, _) => kept.or_else(|| Some(proposed(Secret::random()))),
+            // Several machines without TLS have only the password in common. An earlier start may
+            // have had a wrong one.
             (None, Some(_), Some(password)) => {
                 let derived = digest(&[b"cluster secret ", &password[..]].concat());
-                kept.or(Secret::parse(derived.as_bytes()).ok())
+                let derived = Secret::parse(derived.as_bytes()).ok().map(proposed);
+                kept.filter(|kept| kept.is_everywhere).or(derived)
             }
             (None, Some(_), None) => kept,
         };
@@ -220,21 +225,17 @@ impl Credentials {
     }
 
     /// The secret that the machine's servers have from the controllers.
-    fn clusters_secret(&self) -> Option<Secret> {
+    fn clusters_secret(&self) -> Option<ClusterSecret> {
         let of =
             |program: Program| ClusterSecret::load(&Disk::overlay(self.data.path(program.name())));
-        let found = Program::ALL
+        Program::ALL
             .into_iter()
-            .find_map(|it| of(it).ok().flatten());
-        found.map(|found| found.secret)
+            .find_map(|it| of(it).ok().flatten())
     }
 
-    fn adopt(&self, secret: Secret) -> Result<(), String> {
-        if self.trust.secret().as_ref() != Some(&secret) {
-            let written = (self.data).write_atomic(secret::FILE, secret.line().as_bytes());
-            written.map_err(|error| error.to_string())?;
-            self.trust.set_secret(secret, false);
-        }
+    fn adopt(&self, found: ClusterSecret) -> Result<(), String> {
+        found.save(&self.data).map_err(|error| error.to_string())?;
+        self.trust.set_secret(found.secret, false);
         Ok(())
     }
 }

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 
 /// The variable that may have the password. As a flag, every account could read it.
 pub const PASSWORD: &str = "HOLDFAST_PASSWORD";
+/// The default of `--port`.
+const REDIS_PORT: u16 = 6379;
 /// The value of `--bind` that stands for all interfaces.
 pub const EVERYWHERE: &str = "*";
 
@@ -36,7 +38,7 @@ pub struct Start {
     #[arg(long, env = "HOLDFAST_DATA", value_name = "DIR", default_value = DEFAULT_DATA)]
     pub data: PathBuf,
     /// Port for Redis clients
-    #[arg(long, env = "HOLDFAST_PORT", value_name = "N", default_value_t = 6379)]
+    #[arg(long, env = "HOLDFAST_PORT", value_name = "N", default_value_t = REDIS_PORT)]
     #[arg(value_parser = startup::within(1..=u16::MAX))]
     pub port: u16,
     /// Host to listen on, or * for all interfaces [default: localhost, or with --join *]
@@ -146,6 +148,11 @@ fn parse_list(text: &str) -> Result<String, String> {
         let machine = Address::parse(&parse_machine(item)?, DEFAULT_PORT)?;
         if machines.contains(&machine) {
             return Err(format!("{item} is given twice: expected each machine once"));
+        }
+        if machine.port == REDIS_PORT {
+            return Err(format!(
+                "{item} names the port for Redis clients: expected only the host, or its --peer-port"
+            ));
         }
         machines.push(machine);
     }

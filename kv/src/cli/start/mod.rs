@@ -78,7 +78,7 @@ pub async fn start(flags: Start) -> Result<(), Failure> {
         flags,
         data: data.clone(),
         ports,
-        has_said_ready: Default::default(),
+        status: Default::default(),
     });
     if machine::advertise(path.clone()).is_err() {
         info!(
@@ -91,6 +91,10 @@ pub async fn start(flags: Start) -> Result<(), Failure> {
         ended = kv_supervisor::run(options, data, host.clone(), Box::pin(shutdown)) => ended,
         never = host.credentials.follow() => match never {},
     };
+    host.write_client_file(Some(match &ended {
+        Ok(()) => "`holdfast start` has been stopped on this machine".to_owned(),
+        Err(why) => format!("`holdfast start` has ended on this machine: {why}"),
+    }));
     ended.map_err(Failure::no)?;
     info!("stopped; the data are in {}", path.display());
     Ok(())

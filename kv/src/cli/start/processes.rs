@@ -8,13 +8,14 @@ use kv_ctl::machine::{self, Machine};
 use kv_supervisor::{DEFAULT_PORT, Host, Program, Role, Server, Status};
 use std::ffi::OsString;
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Mutex;
 use tokio::process::Command;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 use world::Boxed;
 use world::clock::{now, sleep};
 use world::disk::Disk;
+use world::sync::lock;
 
 /// The directory to which those of former members are moved.
 const SET_ASIDE: &str = "set-aside";
@@ -33,7 +34,8 @@ pub struct Processes {
     pub data: Disk,
     pub ports: Ports,
     pub credentials: Credentials,
-    pub has_said_ready: AtomicBool,
+    /// What the supervisor has last published.
+    pub status: Mutex<Status>,
 }
 
 impl Processes {
@@ -102,13 +104,13 @@ impl Processes {
     }
 
     /// Writes the file by which other commands find the cluster.
-    pub fn write_client_file(&self, controllers: Vec<String>, waiting: Option<String>) {
+    pub fn write_client_file(&self, note: Option<String>) {
         let machine = Machine {
-            controllers,
+            controllers: lock(&self.status).controllers.clone(),
             has_default_port: self.ports.native.port == DEFAULT_PORT,
             tls: self.credentials.tls_files.clone(),
             secret_file: self.credentials.secret_file(),
-            waiting,
+            note,
         };
         let text = serde_json::to_vec_pretty(&machine).map_err(std::io::Error::other);
         if let Err(error) = text.and_then(|text| self.data.write_atomic(machine::FILE, &text)) {
@@ -212,8 +214,10 @@ impl Host for Processes {
         if let Some(address) = &status.address {
             self.credentials.add_host(&address.host)?;
         }
-        self.write_client_file(status.controllers.clone(), status.waiting.clone());
-        if status.is_open && !self.has_said_ready.swap(true, Ordering::Relaxed) {
+        let before = std::mem::replace(&mut *lock(&self.status), status.clone());
+        let waiting = status.waiting.as_ref();
+        self.write_client_file(waiting.map(|why| format!("this machine waits: {why}")));
+        if status.is_open && !before.is_open {
             self.say_ready(status);
         }
         Ok(())

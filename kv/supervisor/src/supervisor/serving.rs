@@ -49,7 +49,7 @@ impl Supervisor {
     ) -> Result<Option<String>, String> {
         self.follow_controllers(&mut record, round).await;
         let (seeds, id) = (controllers(&record, address), record.stage.cluster());
-        lock(&self.port.0).controllers = seeds.clone();
+        lock(&self.port.reply).controllers = seeds.clone();
         let mut cluster = self.cluster.take().unwrap_or_else(|| Cluster {
             ctrlers: client(seeds.clone(), id),
             id,
@@ -156,15 +156,14 @@ impl Supervisor {
 
     fn warn_of_strangers(&self, warnings: &mut LogBackoff, round: &Round) {
         let (own, heard) = (self.own.stage.cluster(), round.heard());
-        let stranger = founding::others(&self.own, &heard).find(|(_, answer)| {
+        let strangers = founding::others(&self.own, &heard).filter(|(_, answer)| {
             (own.zip(answer.stage.cluster())).is_some_and(|(own, theirs)| own != theirs)
         });
-        match stranger {
-            Some((at, _)) if warnings.is_due(now()) => {
-                warn!("{}", Obstacle::OtherCluster(at.clone()));
-            }
-            Some(_) => {}
-            None => warnings.over(),
+        let strangers = Vec::from_iter(strangers.map(|(address, _)| address.clone()));
+        if strangers.is_empty() {
+            warnings.over();
+        } else if warnings.is_due(now()) {
+            warn!("{}", Obstacle::OtherCluster(strangers));
         }
     }
 }
