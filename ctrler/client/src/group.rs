@@ -16,6 +16,8 @@ use world::sync::lock;
 const MAX_LINKS: usize = 64;
 /// The first lookup of a member's name may take this many times as long as a request to it.
 const LOOKUP_DEADLINES: u32 = 3;
+/// What the error of a [`link`] calls a server that is in no group.
+pub const NO_GROUP: &str = "a spare, or a server with an empty directory";
 
 /// A link that accepts only a member of `group`, and none of another cluster than `hello` names.
 /// The controllers are group 0.
@@ -27,7 +29,7 @@ pub fn link(server: &str, group: GroupId, limits: Limits, hello: HelloSource) ->
 
 fn check_member(peer: &Hello, cluster: Option<u128>, group: GroupId) -> Result<(), String> {
     let name = |group| match group {
-        None => "a client".to_owned(),
+        None => NO_GROUP.to_owned(),
         Some(0) => "a controller".to_owned(),
         Some(group) => format!("a member of group {group}"),
     };
@@ -200,5 +202,16 @@ impl GroupClient {
         });
         *used = uses;
         link.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_without_a_group_is_called_a_spare() {
+        let error = check_member(&Hello::server(), None, 1).expect_err("it is no member");
+        assert!(error.contains("of group 1, found a spare"), "{error}");
     }
 }

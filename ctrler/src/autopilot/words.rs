@@ -126,8 +126,37 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
     }
 }
 
+/// Says whether a spare has to be started for a group, or whether waiting may help.
+fn too_few_spares(survey: &Survey, group: GroupId) -> String {
+    let spares = survey.spares.iter();
+    let present = spares.filter(|it| it.is_controller == (group == 0)).count();
+    // A group that is not begun needs as many spares as the largest one has voters.
+    let needed = match survey.groups.contains_key(&group) {
+        true => 1,
+        false => {
+            let others = survey.groups.iter().filter(|(id, _)| **id != 0);
+            others
+                .map(|(_, of)| of.voters().count())
+                .fold(1, usize::max)
+        }
+    };
+    let needs = match needed {
+        1 => "it needs a spare".to_owned(),
+        _ => format!("it needs {needed} spares"),
+    };
+    let has = match present {
+        0 => "there is none".to_owned(),
+        1 => "there is 1".to_owned(),
+        _ => format!("there are {present}"),
+    };
+    match needed.saturating_sub(present) {
+        0 => format!("{needs}, and {has}, but too few are free and have been up for a minute"),
+        lacking => format!("{needs}, and {has}: {lacking} must be started"),
+    }
+}
+
 pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
-    let growing;
+    let counted;
     let (cause, text) = match wait {
         Wait::Outage => ("outage", "over a third of all members are not heard"),
         Wait::NoMajority => ("no-majority", "a majority of its members is not heard"),
@@ -143,10 +172,10 @@ pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
             "unconfirmed",
             "the controllers' addresses are not confirmed",
         ),
-        Wait::NoSpare => (
-            "no-spare",
-            "it needs more spares that have been up for a minute",
-        ),
+        Wait::NoSpare => {
+            counted = too_few_spares(survey, group);
+            ("no-spare", counted.as_str())
+        }
         Wait::SmallDisk => ("small-disk", "the spares' disks are smaller than its own"),
         Wait::NoRoom => (
             "no-room",
@@ -162,11 +191,11 @@ pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
                 1 => "it has one copy, which becomes three in one step".to_owned(),
                 voters => format!("it has only {voters} copies"),
             };
-            growing = match lacking {
+            counted = match lacking {
                 1 => format!("{has}: it needs a spare on one more machine"),
                 _ => format!("{has}: it needs spares on {lacking} more machines"),
             };
-            ("few-machines", growing.as_str())
+            ("few-machines", counted.as_str())
         }
     };
     // Somebody who starts a spare needs to know where.
@@ -182,5 +211,38 @@ pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
         group,
         cause: cause.into(),
         text: format!("{text}{}", zone.unwrap_or_default()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ctrler_planner::{Group, Member, Role, Server, Spare};
+
+    #[test]
+    fn a_wait_for_spares_says_how_many_must_be_started() {
+        let voter = |node| Member {
+            node,
+            server: Server::default(),
+            role: Role::Voter,
+            contact: Contact::InStep,
+        };
+        let mut survey = Survey::default();
+        let group = Group {
+            members: (1..=3).map(voter).collect(),
+            ..Group::default()
+        };
+        survey.groups.insert(1, group);
+        let none = "it needs a spare, and there is none: 1 must be started";
+        assert_eq!(too_few_spares(&survey, 1), none);
+        survey
+            .spares
+            .extend([true, false].map(|is_controller| Spare {
+                server: Server::default(),
+                is_controller,
+            }));
+        assert!(too_few_spares(&survey, 1).ends_with("up for a minute"));
+        let few = "it needs 3 spares, and there is 1: 2 must be started";
+        assert_eq!(too_few_spares(&survey, 2), few);
     }
 }

@@ -166,6 +166,12 @@ pub(super) async fn add_groups(
         false => Order::AddGroups(args.count),
     };
     give(client, order).await?;
+    if !args.undo && !args.wait.no_wait {
+        io.note(
+            "the order stays if this command is interrupted; `kvctl group add --undo` cancels the \
+             groups that are not begun",
+        );
+    }
     let left = |overview: &Overview| {
         Ok(match (overview.forming, overview.wanted_groups) {
             (Some(group), _) => Some(format!("forming group {group}")),
@@ -189,10 +195,7 @@ pub(super) async fn add_groups(
     io.done(match has_waited {
         _ if args.wait.json.json => json!({ "joined": new }).to_string(),
         _ if args.undo => "no further group is asked for".to_owned(),
-        true => format!(
-            "joined: {}; shards follow within minutes",
-            text::groups(&new)
-        ),
+        true => format!("joined: {}; {}", text::groups(&new), text::PACE),
         false => "asked for; see `kvctl autopilot status`".to_owned(),
     });
     Ok(())

@@ -123,6 +123,13 @@ pub(super) async fn verify(args: &Verify, io: &mut Io<'_>) -> Result<(), Failure
 }
 
 pub(crate) fn existing_directory(dir: &Path) -> Result<Disk, BackupError> {
+    if let Some(newest) = rotation::newest(dir) {
+        return Err(BackupError::Refused(format!(
+            "{} holds the backups of --rotate: expected one of them. The newest is {}",
+            dir.display(),
+            newest.display()
+        )));
+    }
     match dir.is_dir() {
         true => Ok(Disk::real(dir)?),
         false => Err(BackupError::Refused(format!(

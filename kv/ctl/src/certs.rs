@@ -150,6 +150,13 @@ pub fn run(command: &CertsCommand, io: &mut Io<'_>) -> Result<(), Failure> {
         false if written.is_empty() => io.done("nothing to write"),
         false => io.done(format_args!("written: {}", written.join(", "))),
     }
+    if matches!(command, CertsCommand::Init { .. }) && !written.is_empty() && !place.json.json {
+        let dir = place.dir.display();
+        io.note(format_args!(
+            "next: copy {dir} to every machine, and pass `--certs {dir}` to `holdfast start`; \
+             clients need only ca.crt"
+        ));
+    }
     Ok(())
 }
 

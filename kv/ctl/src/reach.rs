@@ -4,6 +4,7 @@
 
 use super::args::Common;
 use super::{Failure, exit};
+use ctrler_client::group::NO_GROUP;
 use kv_client::Client;
 use std::time::Duration;
 use world::clock::Retry;
@@ -80,22 +81,39 @@ fn nobody_listens(error: &CallError) -> bool {
 
 fn failure(errors: &[CallError], strangers: bool) -> Failure {
     let list: Vec<String> = errors.iter().map(CallError::to_string).collect();
-    let hint = match strangers {
-        true => "expected the controllers' addresses in --ctrlers or KV_CTRLERS",
-        false => {
-            "is the cluster running? `kvctl up` starts one on this machine.\nTo use another one, set \
-             --ctrlers or KV_CTRLERS to the addresses of its controllers"
-        }
-    };
+    let hint = hint(&list, strangers);
     Failure {
         message: format!("no controller answers: {hint}\n  {}", list.join("\n  ")),
         code: exit::UNAVAILABLE,
     }
 }
 
+/// What to do about these errors. `strangers`: something other than a controller answers at every
+/// address.
+fn hint(errors: &[String], strangers: bool) -> &'static str {
+    if errors.iter().any(|error| error.contains(NO_GROUP)) {
+        "spares and emptied servers do not count. Start the machines that have the controllers, or \
+         wait until a new cluster has formed.\nIf the controllers have moved, set --ctrlers or \
+         KV_CTRLERS to their addresses"
+    } else if strangers {
+        "expected the controllers' addresses in --ctrlers or KV_CTRLERS"
+    } else {
+        "is the cluster running? `holdfast start` or `kvctl up` starts one on this machine.\nTo use \
+         another one, set --ctrlers or KV_CTRLERS to the addresses of its controllers"
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hint_tells_spares_from_wrong_addresses_and_from_a_stopped_cluster() {
+        let found = |what: &str| [format!("expected a controller, found {what}")];
+        assert!(hint(&found(NO_GROUP), true).starts_with("spares"));
+        assert!(hint(&found("a member of group 1"), true).starts_with("expected"));
+        assert!(hint(&["connection refused".into()], false).contains("`holdfast start`"));
+    }
 
     #[test]
     fn a_refusal_counts_also_when_the_next_one_comes_too_late() {

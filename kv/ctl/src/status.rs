@@ -114,7 +114,9 @@ impl Picture {
             group.servers = rows(group);
         }
         let ctrlers = || survey.group(0).into_iter().flat_map(|group| &group.servers);
-        let outdated = ctrlers().any(|s| s.answer.is_ok() && !given.contains(&s.address))
+        // `holdfast start` keeps the addresses of its machine up to date.
+        let outdated = !survey.is_supervised()
+            && ctrlers().any(|s| s.answer.is_ok() && !given.contains(&s.address))
             && given.iter().any(|at| ctrlers().all(|s| s.address != *at));
         Picture {
             builds: Builds::of(&survey),

@@ -1,5 +1,6 @@
 //! What the autopilot waits for, and what it would lack at the next failure.
 
+use super::replacing::MACHINE;
 use super::words::{list, time};
 use super::{Check, Finding};
 use crate::survey::{Group, Server, Survey};
@@ -7,7 +8,6 @@ use ctrler::autopilot::{Mode, Overview, Waiting};
 
 const SPARE: &str = "kv --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
 const CONTROLLER: &str = "ctrler --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
-const MACHINE: &str = "holdfast start --join HOST,HOST,HOST";
 const CONFIRM_ADVICE: &str = "Put the addresses that `kvctl member list 0` prints into --ctrlers \
                               of all servers and clients, and then:";
 const CONFIRM: &str = "kvctl autopilot confirm";

@@ -1,6 +1,7 @@
 //! Servers of different builds, upgrades that are not finished, and groups that stay behind.
 
-use super::words::{replace, subject};
+use super::replacing::replace;
+use super::words::subject;
 use super::{Check, Finding};
 use crate::survey::{Group, Server, Survey};
 use ctrler_client::level::Build;
@@ -29,8 +30,8 @@ fn behind(survey: &Survey, group: &Group) -> Option<Finding> {
         group.name(),
         subject(&silent, ["does", "do"])
     );
-    let remedy = "Start it. Or start another server with --join, and let it take the place:";
-    let finding = Finding::new(Check::Build, &problem, (remedy, replace(group, first)));
+    let mend = replace(survey, group, first, "Start it. Or", "on another machine");
+    let finding = Finding::new(Check::Build, &problem, mend);
     Some(finding.about(silent))
 }
 

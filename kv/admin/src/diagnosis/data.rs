@@ -134,12 +134,15 @@ fn stuck_moves(survey: &Survey) -> Vec<Finding> {
                 format!("a disk of group {id} is too full"),
                 Some(id),
                 format!("Free some space in group {id}, or give it a member with a larger disk:"),
-                format!("kvctl member replace {id} NODE --with HOST:PORT"),
+                match survey.is_supervised() {
+                    true => "holdfast drain MACHINE".to_owned(),
+                    false => format!("kvctl member replace {id} NODE --with HOST:PORT"),
+                },
             ),
             Obstacle::Unknown => (
                 format!("nothing has advanced for {}", time(survey.moves_still)),
                 None,
-                "Check that the groups reach each other and their --ctrlers; the logs of their \
+                "Check that the groups reach each other and the controllers; the logs of their \
                  leaders say what they wait for. Another leader takes the move up anew:"
                     .to_owned(),
                 format!("kvctl transfer {}", moves[0].to),

@@ -1,6 +1,7 @@
 //! What the machines give the servers: disks, clocks, the network, and a place of their own.
 
-use super::words::{list, replace, time};
+use super::replacing::replace;
+use super::words::{list, time};
 use super::{Check, Finding};
 use crate::survey::{Group, Server, Survey};
 use crate::table::size;
@@ -29,14 +30,14 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     for (group, server) in survey.servers() {
         let found = [
             quota(group, server),
-            disk(group, server),
-            sync(group, server).filter(|_| group.ailment_of(server).is_none()),
+            disk(survey, group, server),
+            sync(survey, group, server).filter(|_| group.ailment_of(server).is_none()),
             usual.and_then(|usual| clock(group, server, usual)),
         ];
         let found = found.into_iter().flatten();
         findings.extend(found.map(|finding| finding.about([(group, server)])));
     }
-    findings.extend(survey.groups.iter().flat_map(links));
+    findings.extend(survey.groups.iter().flat_map(|group| links(survey, group)));
     if !survey.is_local() {
         findings.extend(hosts(survey));
     }
@@ -76,7 +77,7 @@ fn quota(group: &Group, server: &Server) -> Option<Finding> {
     Some(Finding::new(Check::Disk, &problem, mend).critical_if(why.is_some()))
 }
 
-fn disk(group: &Group, server: &Server) -> Option<Finding> {
+fn disk(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let status = &server.said()?.status;
     // Only a follower says this, and only for lack of space.
     let is_outgrown = |why: &&String| why.starts_with(NOT_STORED);
@@ -108,13 +109,13 @@ fn disk(group: &Group, server: &Server) -> Option<Finding> {
     };
     let (name, free) = (group.name_of(server), size(status.free_bytes));
     let problem = format!("the disk of {name} has only {free} free. {effect}");
-    let remedy = "Free some space, or enlarge the disk. Or start a server with --join on a larger \
-                  one, and let it take the place:";
-    let finding = Finding::new(Check::Disk, &problem, (remedy, replace(group, server)));
+    let lead = "Free some space, or enlarge the disk. Or";
+    let mend = replace(survey, group, server, lead, "on a larger one");
+    let finding = Finding::new(Check::Disk, &problem, mend);
     Some(finding.critical_if(status.disk_short))
 }
 
-fn sync(group: &Group, server: &Server) -> Option<Finding> {
+fn sync(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let syncs = &server.report()?.syncs;
     let slow = |least, share, limit| {
         let time = Duration::from_micros(syncs.quantile(share)?);
@@ -133,13 +134,9 @@ fn sync(group: &Group, server: &Server) -> Option<Finding> {
         group.name_of(server),
         time(took)
     );
-    let remedy = "Keep other programs off that disk. Or start a server with --join on a faster \
-                  one, and let it take the place:";
-    Some(Finding::new(
-        Check::Sync,
-        &problem,
-        (remedy, replace(group, server)),
-    ))
+    let lead = "Keep other programs off that disk. Or";
+    let mend = replace(survey, group, server, lead, "on a faster one");
+    Some(Finding::new(Check::Sync, &problem, mend))
 }
 
 /// The bounds of the median clock. So the surveyor's own clock does not matter.
@@ -175,7 +172,7 @@ fn clock(group: &Group, server: &Server, usual: (i64, i64)) -> Option<Finding> {
 
 /// A finding for the links of a group that fail, and one for those that are slow. Members that do
 /// not answer the surveyor either have their own.
-fn links(group: &Group) -> Vec<Finding> {
+fn links(survey: &Survey, group: &Group) -> Vec<Finding> {
     let (mut failed, mut slow) = (Vec::new(), Vec::new());
     for from in &group.servers {
         for (node, trip) in from.report().iter().flat_map(|report| &report.round_trips) {
@@ -211,12 +208,10 @@ fn links(group: &Group) -> Vec<Finding> {
         let cause = links.iter().flat_map(|l| [l.0, l.1]).max_by_key(blame)?;
         let ways = list(links.iter().map(|link| link.2.clone()));
         let problem = format!("in {}, {what} {ways}.", group.name());
-        let remedy = format!(
-            "Check the firewall, the routes and the name of {}. Or start a server with --join \
-             nearer to the others, and let it take the place:",
-            cause.address
-        );
-        let finding = Finding::new(Check::Link, &problem, (remedy, replace(group, cause)));
+        let address = &cause.address;
+        let lead = format!("Check the firewall, the routes and the name of {address}. Or");
+        let mend = replace(survey, group, cause, &lead, "nearer to the others");
+        let finding = Finding::new(Check::Link, &problem, mend);
         Some(finding.about([(group, cause)]))
     };
     let both = [(failure, failed), (delay, slow)];
@@ -260,11 +255,14 @@ fn hosts(survey: &Survey) -> Vec<Finding> {
             true => "Its failure takes several votes at once",
             false => "Its failure leaves no majority",
         };
-        let problem = format!("members share a machine in {}. {effect}.", list(named));
-        let remedy = "Give each member of a group a machine of its own. Start a server with --join \
-                      on another one, and let it take a place:";
+        let problem = format!(
+            "members share a machine in {}. {effect}. They have the same host in their addresses, \
+             or the same kernel boot id, as the containers of one machine do.",
+            list(named)
+        );
+        let lead = "Give each member of a group a machine of its own:";
         let (group, crowd) = groups.first()?;
-        let mend = (remedy, replace(group, crowd.last()?));
+        let mend = replace(survey, group, crowd.last()?, lead, "on another one");
         let servers = groups
             .iter()
             .flat_map(|(group, crowd)| crowd.iter().map(|s| (*group, *s)));

@@ -1,9 +1,11 @@
 //! Groups without a leader, and members that do not answer, do not vote, or are far behind.
 
-use super::words::{quoted, replace};
+use super::replacing::{MACHINE, admission, replace};
+use super::words::quoted;
 use super::{Check, Finding};
 use crate::survey::{Group, Phase, Server, Survey};
 use crate::table::{count, shards};
+use ctrler_client::group::NO_GROUP;
 use raft_api::MemberKind;
 use raft_api::phrases::{MEMBER_COMMAND, START_EMPTY, split_at_member_command};
 use world::net::tls::RENEW_COMMAND;
@@ -15,10 +17,10 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for group in &survey.groups {
         findings.extend(leader(survey, group));
-        findings.extend(size(group).filter(|_| !survey.is_local()));
+        findings.extend(size(survey, group).filter(|_| !survey.is_local()));
         for server in &group.servers {
             let found = down(survey, group, server).or_else(|| vote(survey, group, server));
-            let found = found.or_else(|| lag(group, server));
+            let found = found.or_else(|| lag(survey, group, server));
             findings.extend(found.map(|finding| finding.about([(group, server)])));
         }
     }
@@ -99,7 +101,13 @@ fn down(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let why = server.answer.as_ref().err()?;
     if why.contains(RENEW_COMMAND) {
         let problem = format!("{} cannot be asked: {why}.", group.name_of(server));
-        let remedy = "Renew the certificate, and put the new file in place of the old one:";
+        let remedy = match survey.is_supervised() {
+            true => {
+                "With --certs, restart `holdfast start` there: it issues a new certificate, unless \
+                 the authority has ended. With --tls-cert, renew that file:"
+            }
+            false => "Renew the certificate, and put the new file in place of the old one:",
+        };
         return Some(
             Finding::new(Check::Certificate, &problem, (remedy, RENEW_COMMAND)).critical_if(true),
         );
@@ -112,16 +120,17 @@ fn down(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
         let command = format!("kvctl member remove {} {node}", group.id);
         return Some(Finding::new(Check::Down, &problem, (remedy, command)));
     }
-    let remedy = "Start it again. If its machine is gone for good, start a server with --join on \
-                  another one, and let it take the place:";
+    let lead = "Start it again. If its machine is gone for good,";
+    let admitted = admission(survey, false).filter(|_| why.contains(NO_GROUP));
     let mend = match super::autopilot::copies(survey, group) {
         // A group takes one change at a time.
         Some(_) => (
             "Start it again. If its machine is gone for good, let the copy finish. To see how far \
-             it is:",
+             it is:"
+                .to_owned(),
             format!("kvctl member list {}", group.id),
         ),
-        None => (remedy, replace(group, server)),
+        None => admitted.unwrap_or_else(|| replace(survey, group, server, lead, "on another one")),
     };
     let outlook = super::autopilot::outlook(survey, group, server).unwrap_or_default();
     Some(Finding::new(
@@ -153,9 +162,9 @@ fn vote(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
         _ => {}
     }
     let why = server.said()?.status.not_voting.as_ref()?;
-    let (mend, why) = match advice(why) {
+    let (mend, why) = match advice(survey, why) {
         Some((remedy, command, reason)) => ((remedy, command), reason),
-        None => (("To see how far it is:", follow.1), why.as_str()),
+        None => (("To see how far it is:".to_owned(), follow.1), why.as_str()),
     };
     let outlook = super::autopilot::outlook(survey, group, server).unwrap_or_default();
     let problem = format!("{name} does not vote: {why}.{}{outlook}", reserve(group));
@@ -164,38 +173,39 @@ fn vote(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
 
 /// Splits a server's own advice, such as "run `kvctl member replace 1 3`; the directory …", into
 /// the remedy, its command and the reason.
-fn advice(why: &str) -> Option<(&'static str, String, &str)> {
+fn advice<'a>(survey: &Survey, why: &'a str) -> Option<(String, String, &'a str)> {
     let (before, rest) = split_at_member_command(why)?;
     let (arguments, reason) = rest.split_once("`; ")?;
+    let admitted = admission(survey, before.contains(START_EMPTY));
+    if let Some((remedy, command)) = admitted.filter(|_| arguments.starts_with("replace ")) {
+        return Some((remedy, command, reason));
+    }
     let arguments: Vec<String> = arguments.split(' ').map(quoted).collect();
     let remedy = match before.contains(START_EMPTY) {
         true => "Stop it, empty its directory, start it, and admit it as a new member:",
         false => "Admit it as a new member:",
     };
     Some((
-        remedy,
+        remedy.to_owned(),
         format!("{MEMBER_COMMAND} {}", arguments.join(" ")),
         reason,
     ))
 }
 
-fn lag(group: &Group, server: &Server) -> Option<Finding> {
+fn lag(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let lag = server.lag().filter(|lag| *lag >= FAR_BEHIND)?;
     server.said()?;
     let problem = format!(
         "{} is {lag} entries behind its leader.",
         group.name_of(server)
     );
-    let remedy = "After a restart it catches up by itself. If the number keeps growing, its machine \
-                  is too slow: start a server with --join on a faster one, and let it take the place:";
-    Some(Finding::new(
-        Check::Lag,
-        &problem,
-        (remedy, replace(group, server)),
-    ))
+    let lead = "After a restart it catches up by itself. If the number keeps growing, its machine \
+                is too slow:";
+    let mend = replace(survey, group, server, lead, "on a faster one");
+    Some(Finding::new(Check::Lag, &problem, mend))
 }
 
-fn size(group: &Group) -> Option<Finding> {
+fn size(survey: &Survey, group: &Group) -> Option<Finding> {
     let voters = group.voters().count();
     let is_known = group.servers.iter().any(|server| server.member.is_some());
     if voters >= 3 || group.left || !is_known {
@@ -203,8 +213,16 @@ fn size(group: &Group) -> Option<Finding> {
     }
     let (name, members) = (group.name(), count(voters, "voting member"));
     let problem = format!("the loss of one server stops {name}, with only {members}.");
-    let remedy = "Start servers with --join on other machines, and add them until there are three:";
-    let mend = (remedy, format!("kvctl member add {} HOST:PORT", group.id));
+    let mend = match survey.is_supervised() {
+        true => (
+            "Start machines with the same line until there are three, with the autopilot on:",
+            MACHINE.to_owned(),
+        ),
+        false => (
+            "Start servers with --join on other machines, and add them until there are three:",
+            format!("kvctl member add {} HOST:PORT", group.id),
+        ),
+    };
     Some(Finding {
         group: Some(group.id),
         ..Finding::new(Check::Size, &problem, mend)

@@ -9,6 +9,7 @@ mod members;
 mod overload;
 mod ports;
 mod reach;
+mod replacing;
 mod security;
 mod sick;
 mod tags;
@@ -22,6 +23,7 @@ pub use words::time;
 pub use data::STUCK;
 pub use machines::taken;
 pub use reach::unreached;
+pub use replacing::not_voting;
 pub use security::{PlainText, plain_text};
 
 use crate::survey::{Group, Server, Survey};

@@ -25,7 +25,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     });
     let refusing = refusing
         .into_iter()
-        .map(|(name, shares)| refuses(name, shares));
+        .map(|(name, shares)| refuses(survey, name, shares));
     let waiting = waiting
         .into_iter()
         .map(|(name, shares)| waits(name, shares));
@@ -49,7 +49,7 @@ fn by_largest(
     all
 }
 
-fn refuses(name: &str, shares: Shares) -> Finding {
+fn refuses(survey: &Survey, name: &str, shares: Shares) -> Finding {
     let (servers, counts) = shares;
     let refused = counts.into_iter().fold(0, u64::saturating_add);
     if name == MEMORY {
@@ -88,7 +88,11 @@ fn refuses(name: &str, shares: Shares) -> Finding {
             "Send less at once, and spread keys that share one {tag} over several. Or add a group:"
         }
     };
-    let finding = Finding::new(Check::Overload, &problem, (remedy, JOIN));
+    let command = match survey.is_supervised() {
+        true => "holdfast group add",
+        false => JOIN,
+    };
+    let finding = Finding::new(Check::Overload, &problem, (remedy, command));
     finding.critical_if(true).about(servers)
 }
 

@@ -67,6 +67,12 @@ fn open(survey: &Survey, how: PlainText) -> Option<Finding> {
         subject(&servers, how.verbs())
     );
     let mend = match how {
+        PlainText::Only if survey.is_supervised() => (
+            "Make an authority, and copy its directory to every machine. Restart the machines one \
+             by one with --certs DIR and --tls-mode prefer, then again without that mode. Begin \
+             with:",
+            "holdfast certs init",
+        ),
         PlainText::Only => (
             "Make an authority, and a certificate for each server. Restart the servers one by one \
              with --tls-ca, --tls-cert, --tls-key and --tls-mode prefer, then again without that \
@@ -114,10 +120,18 @@ fn certificates(survey: &Survey) -> Option<Finding> {
         subject(&servers, verbs),
         ends(left)
     );
-    let remedy = "Renew it, and put the new files in place of the old ones; servers read them \
-                  without a restart. If the file has a chain, an intermediate certificate may be \
-                  the one that ends. --dir names the authority's directory, which is certs/ in \
-                  the data of `kvctl up`:";
+    let remedy = match survey.is_supervised() {
+        true => {
+            "With --certs, a machine renews its certificate every day, unless the authority ends; \
+             its log says what fails. With --tls-cert, renew that file, which needs no restart:"
+        }
+        false => {
+            "Renew it, and put the new files in place of the old ones; servers read them \
+             without a restart. If the file has a chain, an intermediate certificate may be \
+             the one that ends. --dir names the authority's directory, which is certs/ in \
+             the data of `kvctl up`:"
+        }
+    };
     let finding = Finding::new(Check::Certificate, &problem, (remedy, "kvctl certs renew"));
     Some(finding.about(servers).critical_if(left < CRITICAL_MS))
 }
@@ -129,8 +143,16 @@ fn authority(survey: &Survey) -> Option<Finding> {
         subject(&servers, ["trusts", "trust"]),
         ends(left)
     );
-    let remedy = "Make a new authority, add it to the file of --tls-ca on all servers and clients, \
-                  and then issue new certificates. Begin with:";
+    let remedy = match survey.is_supervised() {
+        true => {
+            "Make a new authority, and let all clients trust it too. Then put it into the directory \
+             of --certs on all machines, and restart them together. Begin with:"
+        }
+        false => {
+            "Make a new authority, add it to the file of --tls-ca on all servers and clients, \
+             and then issue new certificates. Begin with:"
+        }
+    };
     let finding = Finding::new(Check::Certificate, &problem, (remedy, "kvctl certs init"));
     Some(finding.about(servers).critical_if(left < CRITICAL_MS))
 }

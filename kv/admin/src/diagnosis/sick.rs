@@ -1,17 +1,18 @@
 //! Members whose disk hangs, or is far slower than the others'. `machines` reports full ones.
 
-use super::words::{replace, time};
+use super::replacing::replace;
+use super::words::time;
 use super::{Check, Finding};
 use crate::survey::{Group, Server, Survey};
 use ctrler::report::Ailment;
 use std::time::Duration;
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
-    let found = |(group, server)| Some(sick(group, server)?.about([(group, server)]));
+    let found = |(group, server)| Some(sick(survey, group, server)?.about([(group, server)]));
     survey.servers().filter_map(found).collect()
 }
 
-fn sick(group: &Group, server: &Server) -> Option<Finding> {
+fn sick(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let cause = match (
         group.ailment_of(server)?,
         server.health().and_then(|own| own.syncs_us),
@@ -30,9 +31,9 @@ fn sick(group: &Group, server: &Server) -> Option<Finding> {
         false => "The others are no majority, so writes wait for it",
     };
     let problem = format!("the disk of {} {cause}. {effect}.", group.name_of(server));
-    let remedy = "Check that disk, and keep other programs off it. Or start a server with --join on \
-                  another one, and let it take the place:";
-    let finding = Finding::new(Check::Sync, &problem, (remedy, replace(group, server)));
+    let lead = "Check that disk, and keep other programs off it. Or";
+    let mend = replace(survey, group, server, lead, "on another one");
+    let finding = Finding::new(Check::Sync, &problem, mend);
     Some(finding.critical_if(!goes_on))
 }
 

@@ -28,12 +28,6 @@ pub(super) fn subject(servers: &[(&Group, &Server)], [one, several]: [&str; 2]) 
     format!("{} servers ({addresses}) {several}", servers.len())
 }
 
-/// The command that puts a new server in the place of a member.
-pub(super) fn replace(group: &Group, server: &Server) -> String {
-    let node = server.node().map_or("NODE".into(), |node| node.to_string());
-    format!("kvctl member replace {} {node} --with HOST:PORT", group.id)
-}
-
 /// A text with a capital first letter.
 pub(super) fn sentence(text: &str) -> String {
     let mut letters = text.chars();

@@ -1,6 +1,6 @@
 //! Groups that the failure of one zone stops, although the cluster has zones enough.
 
-use super::words::replace;
+use super::replacing::replace;
 use super::{Check, Finding};
 use crate::survey::{Group, Server, Survey};
 use std::collections::BTreeSet;
@@ -16,10 +16,12 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let zones = BTreeSet::from_iter(survey.servers().filter_map(|(_, server)| zone(server)));
     let groups = survey.groups.iter();
     let spreadable = groups.filter(|group| !group.left && zones.len() >= ENOUGH);
-    spreadable.filter_map(crowded).collect()
+    spreadable
+        .filter_map(|group| crowded(survey, group))
+        .collect()
 }
 
-fn crowded(group: &Group) -> Option<Finding> {
+fn crowded(survey: &Survey, group: &Group) -> Option<Finding> {
     let voters = group.voters().count();
     let within = |name| Vec::from_iter(group.voters().filter(|one| zone(one) == Some(name)));
     let mut crowds = (group.voters().filter_map(zone)).map(|name| (name, within(name)));
@@ -29,12 +31,8 @@ fn crowded(group: &Group) -> Option<Finding> {
         group.name(),
         crowd.len()
     );
-    let remedy =
-        "Start a server with --join in a zone that has none of them, and let it take a place:";
-    let finding = Finding::new(
-        Check::Zone,
-        &problem,
-        (remedy, replace(group, crowd.last()?)),
-    );
+    let place = "in a zone that has none of them";
+    let mend = replace(survey, group, crowd.last()?, "To spread them,", place);
+    let finding = Finding::new(Check::Zone, &problem, mend);
     Some(finding.about(crowd.into_iter().map(|server| (group, server))))
 }

@@ -16,7 +16,7 @@ pub use keys::{Keys, Load};
 pub use moves::{Move, Phase};
 pub use surveyor::Surveyor;
 
-use ctrler::autopilot::Overview;
+use ctrler::autopilot::{Mode, Overview};
 use ctrler::report::{Ailment, Archive, Backups, Health, Overload, Report, Sight};
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
 use ctrler_client::level::Build;
@@ -117,6 +117,16 @@ impl Survey {
             Some(report) => report.exposed.is_empty(),
             None => is_loopback(server.host()),
         })
+    }
+
+    /// Whether the controllers say that the machines run `holdfast start --join`.
+    pub fn is_supervised(&self) -> bool {
+        self.autopilot.as_ref().is_some_and(|it| it.is_supervised)
+    }
+
+    /// Whether the controllers say that the autopilot is on.
+    pub fn is_piloted(&self) -> bool {
+        (self.autopilot.as_ref()).is_some_and(|it| it.settings.mode == Mode::On)
     }
 
     /// What the groups know of backups. `None`: none says.

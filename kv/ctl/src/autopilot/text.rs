@@ -7,6 +7,10 @@ use ctrler::autopilot::{Entry, Mode, Overview};
 use ctrler_client::config::GroupId;
 use kv_admin::diagnosis::time;
 
+/// When a new group gets its shards.
+pub(crate) const PACE: &str = "the autopilot moves shards, a few at a time, once all members of \
+                               both groups have been healthy for a minute";
+
 /// A text of a server, which a terminal must not obey.
 fn plain(text: &str) -> String {
     shown_bytes(text.as_bytes())

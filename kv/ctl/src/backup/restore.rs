@@ -56,6 +56,9 @@ pub(crate) async fn restore(
         true => io.done(to_json(&restored, args.dry_run)),
         false => io.done(to_text(&restored, args.dry_run)),
     }
+    if !restored.code.is_empty() && !args.json.json {
+        io.note("`backup` and `status` count up to 3 more keys: those of scripts, libraries and indexes");
+    }
     let prefix = options.selection.prefix.unwrap_or_default();
     if restored.keys == Default::default() && prefix.contains(&b'*') {
         io.note("no key begins with that prefix; it is no pattern, so its * stands for itself");

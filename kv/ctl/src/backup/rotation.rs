@@ -1,11 +1,27 @@
-//! Removes the older backups of a directory that `backup --rotate` fills.
+//! The directory that `backup --rotate` fills: finds its newest backup, and removes the older ones.
 
 use super::utc;
 use crate::Io;
 use kv_admin::backup::BackupError;
 use kv_admin::backup::manifest::{FINISHED, Manifest, Part, UNFINISHED};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use world::disk::Disk;
+
+/// The newest finished backup in `parent`. `None`: it has none, or is a backup itself.
+pub(super) fn newest(parent: &Path) -> Option<PathBuf> {
+    let entries = std::fs::read_dir(parent).ok()?.flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let is_finished = |name: &str| parent.join(name).join(FINISHED).exists();
+    newest_of(names.collect(), is_finished).map(|name| parent.join(name))
+}
+
+fn newest_of(names: Vec<String>, is_finished: impl Fn(&str) -> bool) -> Option<String> {
+    if names.iter().any(|name| name == FINISHED) {
+        return None;
+    }
+    let dated = names.into_iter().filter(|name| utc::is_compact(name));
+    dated.filter(|name| is_finished(name)).max()
+}
 
 /// Removes backups in `parent` that are older than the one just taken, which is in `newest`, so
 /// that `keep` finished ones are left. Those of other clusters stay, and so does all that `backup`
@@ -66,4 +82,18 @@ fn retire(dir: &Path, cluster: u128, kept: &mut usize, keep: usize) -> Result<bo
     names.iter().try_for_each(|name| disk.remove(name))?;
     std::fs::remove_dir(dir)?;
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_backup_is_the_last_dated_one_that_is_finished() {
+        let [old, new, begun] = [0, 1_000, 2_000].map(utc::compact);
+        let mut names = vec![new.clone(), old, begun.clone(), "other".to_owned()];
+        assert_eq!(newest_of(names.clone(), |name| name != begun), Some(new));
+        names.push(FINISHED.to_owned());
+        assert_eq!(newest_of(names, |_| true), None);
+    }
 }

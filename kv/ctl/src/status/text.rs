@@ -6,7 +6,7 @@ use crate::{Io, autopilot, query};
 use ctrler::autopilot::{Mode, Overview};
 use kv_admin::archive::moment;
 use kv_admin::served::headline;
-use kv_admin::survey::{Answer, Group, Index, Server};
+use kv_admin::survey::{Answer, Group, Index, Server, Survey};
 use kv_client::api::{ShardState, ShardStatus};
 use raft::replica::ReplicaStatus;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,6 +105,9 @@ fn print_group(group: &Group, picture: &Picture, io: &mut Io<'_>) -> Result<()> 
         print_note(note, io)?;
     }
     print_shards(page, io)?;
+    if awaits_shards(&picture.survey, group) {
+        print_note(&format!("no shards yet: {}", autopilot::text::PACE), io)?;
+    }
     let quota = report(group).and_then(|report| report.quota);
     if let Some(quota) = quota.filter(|quota| quota.is_near()) {
         let taken = kv_admin::diagnosis::taken(quota);
@@ -115,6 +118,14 @@ fn print_group(group: &Group, picture: &Picture, io: &mut Io<'_>) -> Result<()> 
     }
     let mut copying = picture.copying(group).into_iter();
     copying.try_for_each(|shard| print_note(&shard.to_string(), io))
+}
+
+/// Whether a group that has joined owns no shard, while the autopilot is on.
+fn awaits_shards(survey: &Survey, group: &Group) -> bool {
+    survey.is_piloted()
+        && survey.config.as_ref().is_some_and(|config| {
+            config.groups.contains_key(&group.id) && !config.shards.contains(&Some(group.id))
+        })
 }
 
 /// Prints where clients of Redis reach the members, if they do.
@@ -196,7 +207,7 @@ fn print_members(members: &[Server], picture: &Picture, io: &mut Io<'_>) -> Resu
         match &server.answer {
             Ok(page) => {
                 table.row(row(at, &page.status, newest));
-                notes.extend(warnings(&page.status));
+                notes.extend(warnings(&picture.survey, &page.status));
             }
             Err(error) => {
                 table.row(vec!["?".into(), at.clone(), "no answer".into()]);
@@ -259,9 +270,10 @@ fn row(at: &str, page: &ReplicaStatus, newest: u64) -> Vec<String> {
 }
 
 /// What an operator has to know or do about a member.
-fn warnings(page: &ReplicaStatus) -> Vec<String> {
+fn warnings(survey: &Survey, page: &ReplicaStatus) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Some(why) = &page.not_voting {
+        let why = kv_admin::diagnosis::not_voting(survey, why);
         warnings.push(format!("node {} does not vote: {why}", page.node));
     }
     if page.disk_short {
@@ -275,4 +287,27 @@ fn warnings(page: &ReplicaStatus) -> Vec<String> {
         warnings.push(format!("writes are {why}"));
     }
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kv_admin::survey::made_up::healthy;
+
+    #[test]
+    fn only_an_empty_group_awaits_shards_and_only_from_an_autopilot_that_is_on() {
+        let mut survey = healthy(2, 1);
+        assert!(!awaits_shards(&survey, &survey.groups[2]));
+        survey.autopilot.insert(Overview::default()).settings.mode = Mode::On;
+        assert!(awaits_shards(&survey, &survey.groups[2]));
+        assert!(!awaits_shards(&survey, &survey.groups[1]));
+    }
+
+    #[test]
+    fn nobody_is_told_to_change_the_controllers_of_a_supervised_cluster() {
+        let (mut survey, given) = (healthy(1, 1), ["former:7000".to_owned()]);
+        assert!(Picture::of(survey.clone(), &given).outdated);
+        survey.autopilot.insert(Overview::default()).is_supervised = true;
+        assert!(!Picture::of(survey, &given).outdated);
+    }
 }
