@@ -198,6 +198,11 @@ impl Vault {
             Err(_) => (self.extract(Some(cut.time_ms())).await)
                 .unwrap_or_else(|error| panic!("I61: cut {} is stored, and: {error}", cut.number)),
         };
+        // Clocks that were set back can give two cuts the same millisecond. The earlier one counts.
+        let moment = |id| lock(&self.seen).moments[id];
+        if manifest.time_ms == full.time_ms && moment(&manifest.id) < moment(&full.id) {
+            return;
+        }
         assert_eq!(manifest.id, full.id, "I61: another cut is extracted");
         if let Some(difference) =
             difference(&records(&disk, &full), &records(&directory, &manifest))
