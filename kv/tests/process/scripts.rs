@@ -54,7 +54,8 @@ pub fn slow_library_calls_end_at_the_limit_and_leave_their_threads() {
 }
 
 pub fn greedy_scripts_and_queued_commands_stay_within_the_memory() {
-    let up = Up::start_with(1, 1, 1, &["--memory", "256M"]);
+    // The transactions wait for each other's memory, for as long as the processor takes.
+    let up = Up::start_with(1, 1, 1, &["--memory", "256M", "--redis-timeout", "30s"]);
     let port = proxy(&up, 1, 1);
     let greedy = "local s, t = string.rep('x', 1e6), {} while true do t[#t + 1] = s .. #t end";
     let call = |n| send(port, &format!("eval \"{greedy}\" 1 k{n}"));
