@@ -247,7 +247,7 @@ async fn long_replies_on_hot_keys_share_their_entries() {
         };
         let spent = cost(&cluster, crowd(100, super::counts::first_proxy, client)).await;
         // A batch takes five entries. There are 15 to 21 batches, the more the longer the jobs of
-        // the first forwarded batch wait. Batches that end after a megabyte would be 40.
+        // the first forwarded batch wait. Batches that end after a megabyte take over 400 entries.
         assert!(spent <= 150, "{spent} entries");
     })
     .await;
