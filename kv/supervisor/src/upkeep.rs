@@ -68,17 +68,15 @@ impl Upkeep {
                 info!("group {group} no longer needs {own}, which becomes a spare");
             }
         }
-        if let Some(overview) = &overview {
-            self.whole = is_whole(overview).then(|| self.whole.unwrap_or_else(now));
-            if self
-                .whole
-                .take_if(|since| since.elapsed() >= KEPT)
-                .is_some()
-                && children.host.has_set_aside()
-                && let Err(why) = children.host.delete_set_aside()
-            {
-                warn!("the directories of former members stay: {why}");
-            }
+        // While the controllers do not answer, a group may have lost its majority.
+        let are_whole = overview.as_ref().is_some_and(is_whole);
+        self.whole = are_whole.then(|| self.whole.unwrap_or_else(now));
+        let is_due = self.whole.take_if(|since| since.elapsed() >= KEPT);
+        if is_due.is_some()
+            && children.host.has_set_aside()
+            && let Err(why) = children.host.delete_set_aside()
+        {
+            warn!("the directories of former members stay: {why}");
         }
         Ok(())
     }
