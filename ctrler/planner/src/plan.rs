@@ -60,7 +60,7 @@ pub enum Wait {
     NoSpare,
     /// Their disks are too small, and would lower the quota.
     SmallDisk,
-    /// They would put two voters on one machine, or more into one zone than before.
+    /// The spares would put two voters on one machine, or more into one zone than before.
     Crowded,
     /// Their disks have too little free space for the data.
     NoRoom,

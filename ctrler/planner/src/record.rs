@@ -99,9 +99,9 @@ pub struct Decision {
 pub enum Action {
     /// A server becomes a learner, and then a voter.
     Begin(Copy),
-    /// Its copy or its growth has succeeded.
+    /// The group's copy or growth has succeeded.
     Finish,
-    /// Its copy is given up. [`requests`](crate::requests) removes the learner.
+    /// The group's copy is given up. [`requests`](crate::requests) removes the learner.
     Abandon,
     /// These servers become learners, beside those that its growth has already.
     Grow(Growth),
@@ -295,7 +295,7 @@ impl Record {
         copies.chain(growths.flat_map(|(id, it)| it.servers.iter().map(move |one| (*id, one))))
     }
 
-    /// Those of one group.
+    /// The servers that are on their way to a vote in one group.
     pub fn newcomers_of(&self, group: GroupId) -> impl Iterator<Item = &Server> {
         let all = self.newcomers();
         all.filter_map(move |(id, server)| (id == group).then_some(server))

@@ -128,7 +128,7 @@ impl Authority {
         write(&self.file(name, "crt"), &text, 0o644)
     }
 
-    /// The same authority, with the files of its holders in another directory.
+    /// Lets this authority keep the certificates and keys that it issues in `dir`.
     pub fn writing_to(self, dir: PathBuf) -> Authority {
         Authority { dir, ..self }
     }

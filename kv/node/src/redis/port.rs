@@ -96,7 +96,7 @@ impl Shared {
 /// What the connections of a port share.
 pub(super) struct Port {
     pub(super) kind: Kind,
-    /// It is the Sentinel port: a proxy port with `SENTINEL`, and without commands on keys.
+    /// This is the Sentinel port: a proxy port with `SENTINEL`, and without commands on keys.
     pub(super) is_sentinel: bool,
     /// Its subscribers.
     pub(super) hub: Arc<Hub>,
