@@ -36,6 +36,7 @@ pub mod trace;
 pub mod upgrades;
 pub mod wire;
 pub mod workload;
+pub mod zones;
 
 pub use kv_cluster::{KvCluster, KvOptions};
 pub use nodes::{Key, Nodes};

@@ -89,6 +89,7 @@ pub fn start() {
     sink::look(None);
     activity::start();
     world::clock::inject::clear();
+    world::net::socket::set_paths(None);
     sink::listen(Some(Box::new(move |site, event| {
         // The replica of a waiting spare is of no group, and all such replicas have one site.
         if site.group == raft::identity::SPARE {

@@ -41,6 +41,7 @@ mod time_of_day;
 mod tracking;
 mod upgrades;
 mod values;
+mod zones;
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 #[cfg(not(madsim))]
 pub type Socket = TcpStream;
 #[cfg(madsim)]
-pub use super::socket_sim::Socket;
+pub use super::socket_sim::{Path, Socket, set_paths};
 
 /// Most bytes of one [`poll_read`].
 pub const READ_BYTES: usize = 16 << 10;

@@ -4,21 +4,45 @@
 //! a connection share a count of the bytes that were written and not read yet. A writer waits
 //! while that count is at the limit. A peer that is a bare `TcpStream` reports no reading, and so
 //! sets no limit.
+//!
+//! madsim has one latency for all links. A test can give some of them a [`Path`] in addition, with a
+//! delay and a rate. The reader then gets no byte before it has arrived.
 
 use crate::sync::lock;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 /// Bytes that the buffers of one direction hold, at both ends together, unless
 /// [`Socket::limit_buffers`] sets another number. Linux grows them to about this size.
 const BUFFERS: usize = 4 << 20;
+
+/// On a path with a rate, bytes arrive in pieces of this size.
+const SEGMENT: usize = 16 << 10;
+
+/// The way of some bytes from one machine to another.
+#[derive(Clone, Copy, Debug)]
+pub struct Path {
+    /// The time from their sending to their arrival.
+    pub delay: Duration,
+    /// The bytes that one direction of a connection sends in a second. `None`: any number.
+    pub rate: Option<u64>,
+}
+
+/// Chooses the path for a write, from the sender, the receiver and the number of bytes.
+type Paths = Box<dyn FnMut(IpAddr, IpAddr, usize) -> Option<Path>>;
+
+/// Sets (or removes) the paths of the simulation on this thread.
+pub fn set_paths(paths: Option<Paths>) {
+    PATHS.set(paths);
+}
 
 /// The own address of an end, and that of its peer.
 type Ends = (SocketAddr, SocketAddr);
@@ -27,6 +51,7 @@ thread_local! {
     /// Connections with one end so far.
     static SINGLE: RefCell<BTreeMap<Ends, Weak<Mutex<Pair>>>> =
         const { RefCell::new(BTreeMap::new()) };
+    static PATHS: RefCell<Option<Paths>> = const { RefCell::new(None) };
 }
 
 /// What the ends of a connection share.
@@ -42,10 +67,48 @@ struct Pair {
 struct Direction {
     /// Bytes that were written and not read.
     unread: usize,
+    /// The last of those bytes, which have not arrived, in pieces with their times of arrival.
+    in_transit: VecDeque<(Instant, usize)>,
+    /// When the path will have sent all of them.
+    busy_until: Option<Instant>,
     /// The writer has closed this direction.
     shut: bool,
     writer: Option<Waker>,
     reader: Option<Waker>,
+}
+
+impl Direction {
+    /// Notes when bytes arrive that are written now.
+    fn send(&mut self, bytes: usize, path: Option<Path>) {
+        let Some(Path { delay, rate }) = path else {
+            // Bytes do not overtake those that took a path.
+            if let Some((_, last)) = self.in_transit.back_mut() {
+                *last += bytes;
+            }
+            return;
+        };
+        let (now, size) = (Instant::now(), rate.map_or(bytes.max(1), |_| SEGMENT));
+        for piece in (0..bytes).step_by(size).map(|at| size.min(bytes - at)) {
+            let seconds = rate.map_or(0.0, |rate| piece as f64 / rate as f64);
+            let begins = self.busy_until.map_or(now, |until| until.max(now));
+            let sent = *(self.busy_until).insert(begins + Duration::from_secs_f64(seconds));
+            self.in_transit.push_back((sent + delay, piece));
+        }
+    }
+
+    /// The bytes that may be read now, or else when the next ones arrive.
+    fn readable(&mut self) -> Result<usize, Instant> {
+        let has_arrived = |(at, _): &mut (Instant, usize)| *at <= Instant::now();
+        while self.in_transit.pop_front_if(has_arrived).is_some() {}
+        let Some(&(next, _)) = self.in_transit.front() else {
+            return Ok(usize::MAX);
+        };
+        let in_transit = self.in_transit.iter().map(|(_, bytes)| bytes).sum();
+        match self.unread.saturating_sub(in_transit) {
+            0 => Err(next),
+            arrived => Ok(arrived),
+        }
+    }
 }
 
 /// A connected socket.
@@ -56,6 +119,8 @@ pub struct Socket {
     end: usize,
     /// Bytes were written that madsim has not sent yet.
     unflushed: bool,
+    /// Wakes the reader when the next bytes arrive.
+    arrival: Option<Pin<Box<Sleep>>>,
 }
 
 impl Socket {
@@ -80,6 +145,7 @@ impl Socket {
             pair,
             end,
             unflushed: false,
+            arrival: None,
         })
     }
 
@@ -120,8 +186,26 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let readable = loop {
+            let readable = lock(&self.pair).directions[1 - self.end].readable();
+            let at = match readable {
+                Ok(bytes) => break bytes.min(buffer.remaining()),
+                Err(at) => at,
+            };
+            let arrival = (self.arrival).get_or_insert_with(|| Box::pin(sleep_until(at)));
+            ready!(arrival.as_mut().poll(cx));
+            self.arrival = None;
+        };
         let before = buffer.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        let read = if readable == buffer.remaining() {
+            Pin::new(&mut self.stream).poll_read(cx, buffer)
+        } else {
+            let mut part = ReadBuf::new(buffer.initialize_unfilled_to(readable));
+            let read = Pin::new(&mut self.stream).poll_read(cx, &mut part);
+            let bytes = part.filled().len();
+            buffer.advance(bytes);
+            read
+        };
         let direction = &mut lock(&self.pair).directions[1 - self.end];
         if read.is_ready() {
             // The count lacks what a peer sent before it became a `Socket`.
@@ -152,6 +236,9 @@ impl AsyncWrite for Socket {
                 false => bytes.len(),
             };
             direction.unread += room;
+            let (from, to) = (self.local_addr()?.ip(), self.peer_addr()?.ip());
+            let path = PATHS.with_borrow_mut(|paths| paths.as_mut()?(from, to, room));
+            direction.send(room, path);
             if room == 0 {
                 direction.writer = Some(cx.waker().clone());
             }
