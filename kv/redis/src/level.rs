@@ -105,6 +105,8 @@ pub const SEARCH_INDEXES: u32 = 5;
 
 /// Long values that a write reads or makes count against the further writes of its entry.
 pub const COUNTED_COPIES: u32 = 6;
+/// The effects of scripts have the differences from stored values in place of whole ones.
+pub const DELTAS: u32 = 6;
 /// A shard that follows a Redis refuses other writers, and its TTLs count down while it is paused.
 pub const GUARDED_FOLLOWING: u32 = 6;
 /// Each term begins with the clocks of the members, so deadlines run through an outage.

@@ -193,6 +193,8 @@ table! {
     ScriptBytes = 8 << 20, least 8 << 10;
     /// Bytes of a source that goes to a leader with each call. A longer one goes on demand.
     ShortSource = 512, least 1;
+    /// Bytes of a value or a page from which a script sends its differences from the stored one.
+    DeltaBytes = 128, least 1;
     /// Names from which on a step of `SCAN` in a script ends. Lua unpacks at most 8 000.
     ScriptPage = 1000, least 1;
 }

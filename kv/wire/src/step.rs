@@ -20,7 +20,7 @@ use crate::question::{AwaitedKeyState, QuestionReply};
 use crate::txn::effects::Effects;
 use crate::txn::slices::Slice;
 use crate::txn::{Claim, Claims, MAX_SHARDS, Part, Parts, Presence, ShardRead, ShardReads, TxnId};
-use crate::txn::{check_claims, check_keys, check_parts, check_recorded};
+use crate::txn::{check_claims, check_effect_parts, check_keys, check_parts, check_recorded};
 use crate::txn_batch::{JobsReport, MAX_REPORT, Receipt};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -264,7 +264,7 @@ impl Step {
                 level::SHARED_STEPS
             }
             Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => level::STAGED_WRITES,
-            Step::CommitBatch(..) => return level::JOBS,
+            Step::CommitBatch(..) => level::JOBS,
         };
         self.parts().map(Part::level).fold(step_level, u32::max)
     }
@@ -413,7 +413,7 @@ impl Step {
     fn check_effects(&self) -> Result<(), String> {
         check_keys(self.effects().flat_map(Effects::keys))?;
         let parts = self.effects().flat_map(|effects| effects.parts.values());
-        check_parts(parts.map(|part| &**part))
+        check_effect_parts(parts.map(|part| &**part))
     }
 
     /// Checks each write, and all of them together against `runs` times the limits of a

@@ -83,6 +83,8 @@ impl Committed {
             Change::Delete | Change::Set(..) => false,
             Change::Patch(patch, _) => !patch.fresh,
             Change::Write(write, _) => !write.fresh,
+            // No commit record and no slice has one.
+            Change::Delta(..) => return,
         };
         if !keeps {
             keys.extract_if(own.clone(), |_, _| true).for_each(drop);
@@ -179,7 +181,7 @@ fn records(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Keys {
         )
     };
     let (pages, last) = match change {
-        Change::Delete => (None, None),
+        Change::Delete | Change::Delta(..) => (None, None),
         Change::Set(value, _) => (None, Some(Value::String(value.clone()))),
         Change::Write(..) => (None, Some(Value::String(Bytes::new()))),
         Change::Patch(patch, _) => (

@@ -18,14 +18,17 @@
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
+mod change;
 mod claimed;
 mod decoding;
+pub mod delta;
 pub mod effects;
 mod fact;
 pub(crate) mod shard_read;
 pub mod slices;
 pub mod workspace;
 
+pub use change::{Change, Overwrite};
 pub use claimed::ClaimedKeys;
 pub(crate) use decoding::few;
 pub use fact::{Fact, ReadVersion};
@@ -38,18 +41,17 @@ pub use crate::capacity::{MAX_KEYS, MAX_SHARDS};
 use crate::feed::TransactionId;
 use crate::limits::bounded;
 use crate::lock_queue::{NumberedQueueRequest, QueueRequest};
-use crate::op::{MAX_STRING, MAX_VALUE, Op};
+use crate::op::Op;
 use crate::per_shard::PerShard;
 pub use crate::question::Presence;
 use crate::question::{Interest, Poll, Questions};
+use crate::slot;
 use crate::txn_batch::JobsRequest;
-use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
-use kv_redis::collection::{Lifetimes, MAX_PAGE};
 use kv_redis::op::{Condition, SetReply};
-use kv_redis::{Kind, Patch, Read, Write, level};
+use kv_redis::{Kind, Read, Write, level};
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -78,111 +80,6 @@ impl From<TxnId> for TransactionId {
         TransactionId {
             shard: id.primary,
             version: id.version,
-        }
-    }
-}
-
-/// A transaction's change of one key. Each TTL is the one that the key has afterwards, counted from
-/// the moment of its lock. `None` means that it does not expire.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
-    /// Deletes the key.
-    Delete,
-    /// Sets the key to this string.
-    Set(Bytes, Option<RemainingTtl>),
-    /// Changes the head and some pages of the key's collection.
-    Patch(Patch, Option<RemainingTtl>),
-    /// Changes parts of the key's string. Level 4. It is always staged, and never in a commit
-    /// record.
-    Write(Overwrite, Option<RemainingTtl>),
-}
-
-/// A change of parts of a string.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overwrite {
-    /// Whether the string starts empty, and so replaces whatever the key held.
-    pub fresh: bool,
-    /// The string grows to this length, with zeros.
-    pub len: u64,
-    /// The *runs*: the changed byte ranges within that length, each as its offset and its new
-    /// bytes.
-    pub runs: Vec<(u64, Bytes)>,
-}
-
-impl Change {
-    /// The key's TTL after the change, or `None` if it has none.
-    pub fn expires(&self) -> Option<RemainingTtl> {
-        match self {
-            Change::Delete => None,
-            Change::Set(_, at) | Change::Patch(_, at) | Change::Write(_, at) => *at,
-        }
-    }
-
-    /// The key's TTL after the change, for adjusting it.
-    pub fn expires_mut(&mut self) -> Option<&mut RemainingTtl> {
-        match self {
-            Change::Delete => None,
-            Change::Set(_, at) | Change::Patch(_, at) | Change::Write(_, at) => at.as_mut(),
-        }
-    }
-
-    /// Estimates the size of the change, with 12 bytes of overhead for each page or run.
-    fn bytes(&self) -> usize {
-        match self {
-            Change::Delete => 0,
-            Change::Set(value, _) => value.len(),
-            Change::Patch(patch, _) => {
-                let page = |page: &Option<Bytes>| {
-                    page.as_ref().map_or(DELETED_PAGE, |page| 12 + page.len())
-                };
-                patch.head.len() + patch.pages.values().map(page).sum::<usize>()
-            }
-            Change::Write(write, _) => write.runs.iter().map(|(_, run)| 12 + run.len()).sum(),
-        }
-    }
-
-    /// Whether the change leaves a hash whose fields expire. Their deadlines are always Unix times.
-    fn is_timed(&self) -> bool {
-        matches!(self, Change::Patch(patch, _) if Lifetimes::of(patch.kind, &patch.head).is_some())
-    }
-
-    fn is_partial(&self) -> bool {
-        matches!(self, Change::Write(..))
-    }
-
-    /// Whether the change may make the stored data grow, so that the quota applies to it.
-    fn stores(&self) -> bool {
-        matches!(
-            self,
-            Change::Set(..) | Change::Write(..) | Change::Patch(Patch { grows: true, .. }, _)
-        )
-    }
-
-    fn check(&self) -> Result<(), String> {
-        match self {
-            Change::Delete => Ok(()),
-            Change::Set(value, _) => limits::value_within(value, MAX_VALUE),
-            Change::Write(Overwrite { len, runs, .. }, _) => {
-                let fits = |(at, run): &(u64, Bytes)| at.saturating_add(run.len() as u64) <= *len;
-                (*len <= MAX_STRING as u64 && runs.iter().all(fits))
-                    .then_some(())
-                    .ok_or_else(|| "not a change of a string".to_owned())
-            }
-            Change::Patch(
-                Patch {
-                    kind, head, pages, ..
-                },
-                _,
-            ) => {
-                let fits = pages
-                    .values()
-                    .flatten()
-                    .chain([head])
-                    .all(|page| (1..=MAX_PAGE).contains(&page.len()));
-                (fits && *kind != Kind::String)
-                    .then_some(())
-                    .ok_or_else(|| "not a change of a collection".to_owned())
-            }
         }
     }
 }
@@ -250,6 +147,8 @@ impl Part {
         // The cases go from the highest level to the lowest: 6, 5, 4 and 3.
         if (self.notes.iter()).any(|note| matches!(note, Note::Returns(..))) {
             return level::POP_RETURNS;
+        } else if self.each().any(Change::is_delta) {
+            return level::DELTAS;
         }
         let is_json =
             |change: &Change| matches!(change, Change::Patch(patch, _) if patch.kind == Kind::Json);
@@ -507,6 +406,23 @@ pub fn check_keys<'a>(keys: impl Iterator<Item = &'a Bytes>) -> Result<(), Strin
 /// # Errors
 /// The reason names the limit.
 pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Result<(), String> {
+    check_parts_by(parts, Part::check)
+}
+
+/// Like [`check_parts`], for the changes of [effects](effects::Effects). A delta is checked once it
+/// is expanded.
+pub(crate) fn check_effect_parts<'a>(
+    parts: impl Iterator<Item = &'a Part> + Clone,
+) -> Result<(), String> {
+    check_parts_by(parts, |part| {
+        (part.each().filter(|change| !change.is_delta())).try_for_each(Change::check)
+    })
+}
+
+fn check_parts_by<'a>(
+    parts: impl Iterator<Item = &'a Part> + Clone,
+    check_part: fn(&Part) -> Result<(), String>,
+) -> Result<(), String> {
     check_keys(parts.clone().flat_map(Part::keys))?;
     if parts.clone().map(|part| part.notes.len()).sum::<usize>() > 2 * MAX_KEYS {
         return Err(format!(
@@ -514,7 +430,7 @@ pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Result<
             2 * MAX_KEYS
         ));
     }
-    parts.clone().try_for_each(Part::check)?;
+    parts.clone().try_for_each(check_part)?;
     Capacity::ENTRY.check_bytes(parts.map(Part::bytes).sum())
 }
 

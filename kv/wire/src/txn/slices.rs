@@ -178,7 +178,7 @@ fn fragments(change: Change) -> Vec<Change> {
             let patches = pages.into_iter().map(patch);
             patches.map(|patch| Change::Patch(patch, None)).collect()
         }
-        Change::Delete | Change::Set(..) => return vec![change],
+        Change::Delete | Change::Set(..) | Change::Delta(..) => return vec![change],
     };
     if let Some(Change::Patch(_, last) | Change::Write(_, last)) = pieces.last_mut() {
         *last = expires;

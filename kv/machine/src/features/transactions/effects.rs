@@ -4,17 +4,21 @@
 use super::Transactions;
 use super::values::{Audiences, read_key, replaced_bytes, store_part};
 use crate::features::apply::Apply;
+use crate::features::keys::budget::Failure;
 use crate::features::keys::view::View;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::Keyspace;
 use kv_wire::api::MAX_FOUND_BYTES;
 use kv_wire::feed::TransactionId;
 use kv_wire::read_only::refuses_part;
 use kv_wire::slot;
 use kv_wire::step::{Obstacle, ShareResult};
+use kv_wire::txn::delta::Piece;
 use kv_wire::txn::effects::Effects;
-use kv_wire::txn::{ABSENT, Fact, KeyState, Part};
+use kv_wire::txn::{ABSENT, Change, Fact, KeyState, Part};
 use raft::store::StoreError;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::sync::Arc;
 use world::observe::is_looking;
@@ -61,16 +65,25 @@ impl Transactions {
         if bytes.and_then(lacks).is_some() || effects.parts.iter().any(is_refused) {
             return stopped(Obstacle::Crowded);
         }
+        // All deltas refer to the state before the first change.
+        let mut parts = SmallVec::<_, 1>::new();
+        for (&shard, part) in &effects.parts {
+            let exact = with_exact_deadlines(part, effects, &states);
+            match expanded(apply, shard, exact) {
+                Ok(Some(part)) => parts.push((shard, part)),
+                Ok(None) => return stopped(Obstacle::Changed),
+                Err(failure) => return failure.limit().and_then(|_| stopped(Obstacle::Crowded)),
+            }
+        }
         for seen in effects.read_set.iter().filter(|_| is_looking()) {
             let version = Some(seen.version).filter(|version| version & ABSENT == 0);
             world::show!(&Fact::Compared((seen.key.clone(), version)));
         }
         let mut first = None;
-        for (&shard, part) in &effects.parts {
+        for (shard, part) in parts {
             let target = apply.target(shard);
             let version = target.change;
             let id = *first.get_or_insert(TransactionId { shard, version });
-            let part = with_exact_deadlines(part, effects, &states);
             let total = apply.shards.total();
             let holds =
                 |key: &Bytes| effects.index_of(key).is_some() && slot::shard(key, total) == shard;
@@ -117,6 +130,30 @@ impl Transactions {
             .then_some(all)
             .ok_or(Obstacle::Crowded))
     }
+}
+
+/// A part with whole changes in place of its deltas. `None`: one does not fit what its key holds.
+fn expanded<'a>(
+    apply: &Apply<'_>,
+    shard: ShardId,
+    mut part: Cow<'a, Part>,
+) -> Result<Option<Cow<'a, Part>>, Failure> {
+    for number in 0..part.changes.len() {
+        let (key, Change::Delta(delta, expires)) = &part.changes[number] else {
+            continue;
+        };
+        world::mark!("script: a delta is expanded");
+        let mut view = View::of(apply.rows, apply.target(shard));
+        let stored = |piece| match piece {
+            Piece::Value => view.get(key),
+            Piece::Page(page) => view.page(key, page),
+        };
+        let Some(whole) = delta.expand(*expires, stored)? else {
+            return Ok(None);
+        };
+        part.to_mut().changes[number].1 = whole;
+    }
+    Ok(Some(part))
 }
 
 /// A part in which the deadlines that keys keep count from now, as the new ones do.

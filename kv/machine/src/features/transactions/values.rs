@@ -242,6 +242,8 @@ pub(super) fn store_changes(
                     .and_then(|()| changes.set_deadline(key, deadline)),
                 Change::Write(write, _) => overwrite(&mut changes, key, write)
                     .and_then(|()| changes.set_deadline(key, deadline)),
+                // Only effects have deltas, and those are expanded before they are stored.
+                Change::Delta(..) => Ok(()),
             };
             if let Err(failure) = changed {
                 drop(changes);

@@ -10,11 +10,13 @@
 
 use super::{Key, Workspace};
 use crate::op::MAX_BATCH_BYTES;
+use crate::txn::delta::{Delta, Piece};
 use crate::txn::effects::{Effects, ReadSetEntry};
 use crate::txn::{Change, Part, Parts, RemainingTtl, check_parts, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
+use kv_redis::level::DELTAS;
 use kv_redis::popped::Expiry;
 use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
@@ -120,13 +122,34 @@ impl Workspace<'_> {
             classes: key.classes,
         };
         let (read_set, adds) = (self.keys.iter().map(entry).collect(), self.adds);
-        let mut parts = self.into_parts();
+        // No time has passed since the read, so the TTLs need no correction.
+        let mut parts = self.take_parts_after(|_| 0);
         parts.retain(|_, part| part.subjects().next().is_some());
+        for (name, change) in (parts.values_mut()).flat_map(|part| &mut Arc::make_mut(part).changes)
+        {
+            if let Some(delta) = self.delta_of(name, change) {
+                *change = delta;
+            }
+        }
         Effects {
             read_set,
             parts,
             adds,
         }
+    }
+
+    /// A change as its differences from what the source holds. `None` if it stays whole.
+    fn delta_of(&self, name: &Bytes, change: &Change) -> Option<Change> {
+        let source = self.source.filter(|_| self.level >= DELTAS)?;
+        let key = self.keys.get(name)?;
+        // A page that the scripts have not read is new, or might have to come from the disk.
+        let fetched = key.fetched.as_ref().filter(|fetched| !fetched.is_string);
+        let was_read = |page| fetched.is_some_and(|fetched| fetched.pages.contains_key(&page));
+        Delta::of(change, |piece| match piece {
+            Piece::Value if key.stored_len > 0 => source.key(name)?.2.value,
+            Piece::Page(page) if was_read(page) => source.page(key.shard, name, page)?,
+            Piece::Value | Piece::Page(_) => None,
+        })
     }
 
     /// The write set, for keys that were all read just now.
