@@ -22,6 +22,8 @@ fn settings() -> Settings {
     Settings {
         election_ticks: 10,
         heartbeat_ticks: 3,
+        lease_time: 200,
+        grant_time: 250,
         max_append_bytes: 1 << 20,
         max_inflight: 256,
         max_inflight_bytes: 8 << 20,

@@ -17,6 +17,8 @@ fn core(id: u64) -> Core {
         settings: Settings {
             election_ticks: 10,
             heartbeat_ticks: 2,
+            lease_time: 200,
+            grant_time: 250,
             max_append_bytes: 1 << 20,
             max_inflight: 8,
             max_inflight_bytes: 8 << 20,

@@ -1,8 +1,8 @@
 //! The state of the consensus core, and one step of it.
 //!
 //! `step` dispatches each input to a handler. The handlers are in the modules of their subject:
-//! `election`, `voting`, `suspicion`, `leader`, `replication`, `follower`, `reads`, `transfer`,
-//! `change`, `snapshot` and `writes`.
+//! `election`, `voting`, `suspicion`, `leader`, `replication`, `follower`, `reads`, `lease`,
+//! `transfer`, `change`, `snapshot` and `writes`.
 
 use crate::input::{Input, Output, RoleChange, SnapshotMeta};
 use crate::leader_state::LeaderState;
@@ -11,10 +11,10 @@ use crate::membership::Membership;
 use crate::message::Message;
 use crate::outbox::Outbox;
 use crate::rng::Rng;
-use crate::types::{Abstain, Entry, HardState, Index, NodeId, Role, Term};
+use crate::types::{Abstain, Entry, HardState, Index, NodeId, Role, Term, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The settings of a core. Times are in ticks, sizes in bytes.
+/// The settings of a core. Timeouts are in ticks, sizes in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
     /// The shortest election timeout. Each timeout is drawn at random from this value to just below
@@ -23,6 +23,11 @@ pub struct Settings {
     /// The interval between the heartbeats of a leader, and between the repeated requests of a
     /// candidate. Should be a small part of `election_ticks`.
     pub heartbeat_ticks: u32,
+    /// For how long a leader relies on a lease, from when it asked for it.
+    pub lease_time: Time,
+    /// For how long a node withholds its vote after it has granted a lease, and after a restart.
+    /// While its clock advances by this much, its leader's must advance by `lease_time` at least.
+    pub grant_time: Time,
     /// The size of the entries in one append; a single larger entry is sent alone.
     pub max_append_bytes: usize,
     /// The number of appends in flight to one follower.
@@ -141,6 +146,12 @@ pub struct Core {
     pub(crate) declines: bool,
     /// This node is a candidate because its leader handed over to it.
     pub(crate) by_transfer: bool,
+    /// The last value of [`Input::Clock`].
+    pub(crate) clock: Time,
+    /// See [`Input::Leases`].
+    pub(crate) uses_leases: bool,
+    /// Until then this node withholds its vote, for a lease that it may have granted.
+    pub(crate) granted_until: Time,
     /// The output of this step so far.
     pub(crate) out: Output,
 }
@@ -187,10 +198,14 @@ impl Core {
             state_lost: start.state_lost,
             declines: false,
             by_transfer: false,
+            clock: 0,
+            uses_leases: false,
+            granted_until: 0,
             out: Output::default(),
         };
         core.draw_timeout();
         core.hasten_sole_voter();
+        core.assume_grant();
         core
     }
 
@@ -221,6 +236,8 @@ impl Core {
             Input::Closed(node) => self.closed(node),
             Input::Reopened(node) => self.reopened(node),
             Input::Supply(to, supply) => self.supply(to, supply),
+            Input::Clock(time) => self.clock = self.clock.max(time),
+            Input::Leases(on) => self.uses_leases = on,
         }
         self.end_abstention();
         self.emit_write();
@@ -333,6 +350,8 @@ impl Core {
                 ..
             } => self.on_read_index_reply(incarnation, id, index),
             Message::TimeoutRefused { .. } => self.on_timeout_refused(from),
+            Message::LeaseRequest { term, sent } => self.on_lease_request(from, term, sent),
+            Message::LeaseGrant { sent, .. } => self.on_lease_grant(from, sent),
             // `receive` has handled these.
             Message::PreVote { .. } | Message::PreVoteReply { .. } | Message::Vote { .. } => {}
         }

@@ -21,8 +21,9 @@ impl Core {
             return self.leader_tick();
         }
         self.elapsed = self.elapsed.saturating_add(1);
-        self.suspicion = self.suspicion.map(|ticks| ticks + 1);
-        if self.elapsed < self.timeout && !self.has_its_turn() {
+        self.suspicion_tick();
+        let is_due = self.elapsed >= self.timeout || self.has_its_turn();
+        if !is_due || self.withholds_vote() {
             let heartbeat = self.settings.heartbeat_ticks.max(1);
             if self.elapsed.is_multiple_of(heartbeat) {
                 self.resend_requests();
@@ -111,7 +112,7 @@ impl Core {
         }
     }
 
-    fn other_voters(&self) -> Vec<NodeId> {
+    pub(crate) fn other_voters(&self) -> Vec<NodeId> {
         let voters = self.log.membership().all_voters().into_iter();
         voters.filter(|n| *n != self.id).collect()
     }

@@ -192,7 +192,7 @@ impl Core {
     }
 
     /// Adopts the leader's commit index, as far as this log is known to equal the leader's.
-    fn learn_commit(&mut self, commit: Index) {
+    pub(crate) fn learn_commit(&mut self, commit: Index) {
         let commit = commit.min(self.verified);
         if commit > self.commit {
             why!(self, "commit {commit}");

@@ -3,7 +3,7 @@
 
 use crate::membership::{Goal, Membership};
 use crate::message::{Envelope, Message};
-use crate::types::{DiskId, Entry, HardState, Index, NodeId, Payload, Role, Term};
+use crate::types::{DiskId, Entry, HardState, Index, NodeId, Payload, Role, Term, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -117,6 +117,12 @@ pub enum Input {
     Reopened(NodeId),
     /// What this leader sends to a follower besides heartbeats, until its term ends.
     Supply(NodeId, Supply),
+    /// The driver's monotonic clock shows this time. It precedes each input for which
+    /// [`Core::needs_clock`](crate::Core::needs_clock) holds.
+    Clock(Time),
+    /// Whether this node, whenever it leads, asks for leases and answers reads by them. False at
+    /// the start.
+    Leases(bool),
 }
 
 /// What a leader sends to a follower. Only a follower without room gets anything but the log.

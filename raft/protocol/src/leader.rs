@@ -194,6 +194,7 @@ impl Core {
             p.ask(leader_state.round, commit);
         }
         all.into_iter().for_each(|to| self.heartbeat(to));
+        self.request_lease();
         // A group of one has its quorum already.
         self.finish_rounds();
     }

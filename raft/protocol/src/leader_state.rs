@@ -30,6 +30,8 @@ pub(crate) struct LeaderState {
     pub(crate) disk_stall: (u64, u32),
     /// The transfer of leadership under way.
     pub(crate) transfer: Option<Transfer>,
+    /// A follower was told to take over, so the grants of a lease prevent no election any more.
+    pub(crate) lease_given_up: bool,
 }
 
 /// A transfer under way.
@@ -67,6 +69,7 @@ impl LeaderState {
             quorum_elapsed: 0,
             disk_stall: (0, 0),
             transfer: None,
+            lease_given_up: false,
         }
     }
 

@@ -37,6 +37,9 @@
 //! - After a crash the core restarts from the durable writes, with a new seed: [`Start`].
 //! - A disk that lost synced data is not hidden from the core: [`Abstain`], [`Start::state_lost`].
 //!
+//! Leases are the exception, and are off until [`Input::Leases`]. A read that uses one is
+//! linearizable only while the clocks keep the assumption at [`Settings::grant_time`].
+//!
 //! # Example
 //!
 //! Three cores elect a leader and commit one command. The queue stands for the network, and every
@@ -68,6 +71,8 @@
 //!         settings: Settings {
 //!             election_ticks: 10,
 //!             heartbeat_ticks: 2,
+//!             lease_time: 200,
+//!             grant_time: 250,
 //!             max_append_bytes: 1 << 20,
 //!             max_inflight: 8,
 //!             max_inflight_bytes: 8 << 20,
@@ -117,7 +122,6 @@
 //!
 //! # What the core does not do
 //!
-//! - **Read from leases.** Every batch of reads costs one round of heartbeats to a quorum.
 //! - **Detect repeated commands.** That is the task of the state machine (thesis §6.3).
 //! - **Tolerate lying members.** It ignores malformed messages, but believes plausible ones.
 //!
@@ -150,6 +154,7 @@ mod input;
 mod invariants;
 mod leader;
 mod leader_state;
+mod lease;
 mod log;
 pub mod membership;
 mod message;
@@ -173,7 +178,7 @@ pub use input::{
 };
 pub use invariants::{Facts, check_transition};
 pub use membership::{Goal, Membership};
-pub use message::{AppendVerdict, Envelope, HeartbeatVerdict, Message};
+pub use message::{AppendVerdict, Envelope, HeartbeatVerdict, Message, OVERTAKES};
 pub use types::{
-    Abstain, Body, DiskId, Entry, HardState, Index, MAX_NUMBER, NodeId, Payload, Role, Term,
+    Abstain, Body, DiskId, Entry, HardState, Index, MAX_NUMBER, NodeId, Payload, Role, Term, Time,
 };

@@ -43,9 +43,13 @@ impl Membership {
     /// True when `nodes` contain a majority of the voters and, while the membership is joint, also
     /// a majority of the outgoing voters. Always false without voters.
     pub fn is_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        self.is_quorum_of(|node| nodes.contains(&node))
+    }
+
+    /// The same for the nodes that satisfy `holds`.
+    pub(crate) fn is_quorum_of(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         let majority = |members: &BTreeMap<NodeId, DiskId>| {
-            members.is_empty()
-                || members.keys().filter(|n| nodes.contains(n)).count() > members.len() / 2
+            members.is_empty() || members.keys().filter(|n| holds(**n)).count() > members.len() / 2
         };
         !self.voters.is_empty() && majority(&self.voters) && majority(&self.outgoing)
     }

@@ -3,8 +3,12 @@
 //! The order of variants and fields is the wire format (postcard). Add new kinds at the end, and
 //! never change the fields of an existing kind: `tests/wire.rs` holds the bytes of each.
 
-use crate::types::{Entry, Index, MAX_NUMBER, NodeId, Term};
+use crate::types::{Entry, Index, MAX_NUMBER, NodeId, Term, Time};
 use serde::{Deserialize, Serialize};
+
+/// A driver sets this bit in the round of a copy of a [`Message::Heartbeat`] that may overtake
+/// appends. The answer confirms the leadership, and shows nothing about the follower's log.
+pub const OVERTAKES: u64 = 1 << 63;
 
 /// A message and its receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -100,7 +104,8 @@ pub enum Message {
         /// The state of the follower's log.
         verdict: HeartbeatVerdict,
     },
-    /// A follower asks its leader for a read index (thesis §6.4).
+    /// A follower asks its leader for a read index (thesis §6.4). It thereby confirms, for this
+    /// read, that it has not left the term.
     ReadIndex {
         /// The follower's term.
         term: Term,
@@ -118,7 +123,7 @@ pub enum Message {
         incarnation: u64,
         /// From the request.
         id: u64,
-        /// The read index, or `None` if the replier cannot serve the read.
+        /// The read index, which is committed, or `None` if the replier cannot serve the read.
         index: Option<Index>,
     },
     /// The leader hands over to the receiver, which has its whole log (thesis §3.10).
@@ -130,6 +135,21 @@ pub enum Message {
     TimeoutRefused {
         /// The replier's term.
         term: Term,
+    },
+    /// The leader asks for a lease (thesis §6.4.1).
+    LeaseRequest {
+        /// The leader's term.
+        term: Term,
+        /// The leader's clock, no later than when the request left.
+        sent: Time,
+    },
+    /// Answer to [`Message::LeaseRequest`]: the replier withholds its vote for
+    /// [`Settings::grant_time`](crate::Settings::grant_time).
+    LeaseGrant {
+        /// The replier's term.
+        term: Term,
+        /// From the request.
+        sent: Time,
     },
 }
 
@@ -148,15 +168,17 @@ impl Message {
             | Message::ReadIndex { term, .. }
             | Message::ReadIndexReply { term, .. }
             | Message::TimeoutNow { term }
-            | Message::TimeoutRefused { term } => *term,
+            | Message::TimeoutRefused { term }
+            | Message::LeaseRequest { term, .. }
+            | Message::LeaseGrant { term, .. } => *term,
         }
     }
 
     /// True if no term or index in the message exceeds [`MAX_NUMBER`].
     ///
     /// Entries are not checked here: `follower::is_consecutive` compares their numbers with those
-    /// of the append. Rounds, incarnations and read ids need no limit, because the core only
-    /// compares and echoes them.
+    /// of the append. Rounds, times, incarnations and read ids need no limit, because the core
+    /// only compares and echoes them.
     pub(crate) fn is_in_range(&self) -> bool {
         let fits = |numbers: &[u64]| numbers.iter().all(|n| *n <= MAX_NUMBER);
         fits(&[self.term()])
@@ -205,7 +227,9 @@ impl Message {
                 | Message::VoteReply { .. }
                 | Message::ReadIndex { .. }
                 | Message::TimeoutNow { .. }
-                | Message::TimeoutRefused { .. } => true,
+                | Message::TimeoutRefused { .. }
+                | Message::LeaseRequest { .. }
+                | Message::LeaseGrant { .. } => true,
             }
     }
 

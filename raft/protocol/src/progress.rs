@@ -1,7 +1,7 @@
 //! The leader's view of one follower: how far its log matches, what to send next, and how much may
 //! be in flight. The three states are those of etcd's raft.
 
-use crate::types::Index;
+use crate::types::{Index, Time};
 use std::collections::VecDeque;
 
 /// How the leader sends entries to a follower.
@@ -32,6 +32,8 @@ pub(crate) struct Progress {
     pub(crate) silent: u32,
     /// The highest heartbeat round that the follower answered.
     pub(crate) round: u64,
+    /// Until this time of the leader's clock the follower votes for nobody else.
+    pub(crate) leased_until: Time,
     /// The oldest heartbeat round since the last change of `state` that has no answer yet, neither
     /// to it nor to a later round, and the last index sent before it. The answer shows whether the
     /// appends before the round were lost.
@@ -71,6 +73,7 @@ impl Progress {
             paused_round: 0,
             silent: u32::MAX,
             round: 0,
+            leased_until: 0,
             heartbeat: None,
             commit_sent: 0,
             fetching: false,

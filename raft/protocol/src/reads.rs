@@ -1,8 +1,11 @@
 //! Linearizable reads without a log entry: ReadIndex (thesis §6.4), in batches.
 //!
-//! A heartbeat round that a quorum answers proves that the sender still led when the round began.
-//! So a round serves exactly the reads that arrived before it began. A follower forwards its reads
-//! to the leader.
+//! A read needs a quorum whose members had voted in no later term when it arrived. The leader knows
+//! that of itself, of a follower that forwards the read, and of those whose `lease` lasts. If they
+//! are a quorum, it answers at once.
+//!
+//! Otherwise it takes a heartbeat round. One that a quorum answers proves that the sender still led
+//! when the round began. So a round serves exactly the reads that arrived before it began.
 
 use crate::core::Core;
 use crate::input::{ReadOutcome, ReadRefusal};
@@ -12,7 +15,7 @@ use crate::types::{Index, NodeId};
 
 /// Rounds in flight that serve reads. While there are as many, further reads gather for the next
 /// round.
-const MAX_ROUNDS: usize = 4;
+const MAX_ROUNDS: usize = 8;
 /// Reads that wait for a round at a leader, or for the leader's answer at a follower. More are
 /// refused.
 const MAX_READS: usize = 16_384;
@@ -61,9 +64,31 @@ impl Core {
         self.send_durable(node, message);
     }
 
-    /// Queues a read at the leader, and begins a round for it if possible.
+    /// Whether this leader can answer a read that has just come from `asker` without a round.
+    fn is_confirmed(&self, asker: NodeId) -> bool {
+        let has_lease = self.may_hold_lease();
+        let may_answer = |l: &&LeaderState| self.commit >= l.noop_index;
+        let Some(leader_state) = self.leader_state.as_ref().filter(may_answer) else {
+            return false;
+        };
+        let is_leased = |node| {
+            let p = leader_state.progress.get(&node);
+            has_lease && p.is_some_and(|p| self.clock < p.leased_until)
+        };
+        let confirms = |node| node == self.id || node == asker || is_leased(node);
+        self.log.membership().is_quorum_of(confirms)
+    }
+
+    /// Answers a read at the leader, or queues it and begins a round for it if possible.
     fn queue_read(&mut self, node: NodeId, incarnation: u64, id: u64) {
         let commit = self.commit;
+        if self.is_confirmed(node) {
+            why!(
+                self,
+                "read {id} of {node}: a quorum without a round -> read index {commit}"
+            );
+            return self.reply((node, incarnation, id), Ok(commit));
+        }
         let Some(leader_state) = &mut self.leader_state else {
             return;
         };
@@ -94,6 +119,8 @@ impl Core {
     }
 
     pub(crate) fn on_read_index_reply(&mut self, incarnation: u64, id: u64, index: Option<Index>) {
+        // Or else the read would wait until the next append or heartbeat says so.
+        self.learn_commit(index.unwrap_or(0));
         // Ids may repeat after a restart: an answer to an earlier run does not fit a read of this
         // one.
         if incarnation == self.incarnation && self.forwarded.remove(&id).is_some() {

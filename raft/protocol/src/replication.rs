@@ -4,7 +4,7 @@
 use crate::core::Core;
 use crate::input::{Fetch, Proposed, Supply};
 use crate::log::Log;
-use crate::message::{AppendVerdict, HeartbeatVerdict, Message};
+use crate::message::{AppendVerdict, HeartbeatVerdict, Message, OVERTAKES};
 use crate::progress::{Progress, ProgressState};
 use crate::types::{Body, Entry, Index, NodeId, Payload, Term};
 
@@ -269,6 +269,7 @@ impl Core {
         round: u64,
         verdict: HeartbeatVerdict,
     ) {
+        let (overtook, round) = (round & OVERTAKES != 0, round & !OVERTAKES);
         let last = self.log.last_index();
         if self.leader_state.as_ref().is_none_or(|l| round > l.round) {
             return why!(
@@ -279,6 +280,10 @@ impl Core {
         let Some(p) = self.progress(from) else {
             return;
         };
+        if overtook {
+            (p.silent, p.round) = (0, p.round.max(round));
+            return self.finish_rounds();
+        }
         p.answered(round);
         match verdict {
             HeartbeatVerdict::Matched { received, synced } if received.max(synced) <= last => {

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A firewall ends connections too, so this proves nothing. It only shortens one timeout:
-//! pre-votes, votes and the quorum rounds of reads stay as they are. The voters take turns, or they
-//! would split the vote. One whose log is behind loses its pre-vote, which costs one tick.
+//! pre-votes, votes, leases and the quorums of reads stay as they are. The voters take turns, or
+//! they would split the vote. One whose log is behind loses its pre-vote, which costs one tick.
 
 use crate::core::Core;
 use crate::types::{NodeId, Role};
@@ -28,6 +28,15 @@ impl Core {
         if self.leader == Some(node) && self.suspicion.take().is_some() {
             why!(self, "the leader has connected again -> trust it");
         }
+    }
+
+    /// Counts a tick of a suspicion. The voters' turns begin only when a lease has ended.
+    pub(crate) fn suspicion_tick(&mut self) {
+        let most = match self.withholds_vote() {
+            true => self.settings.heartbeat_ticks,
+            false => u32::MAX,
+        };
+        self.suspicion = self.suspicion.map(|ticks| (ticks + 1).min(most));
     }
 
     /// Whether a suspected leader has missed a heartbeat.

@@ -12,8 +12,8 @@
 //! ```
 //!
 //! The leader proposes nothing meanwhile: the target would lack the new entry, and lose the
-//! election. Reads continue. If the target refuses, or does not win within an election timeout, the
-//! leader continues to lead.
+//! election. Reads continue, without a lease. If the target refuses, or does not win within an
+//! election timeout, the leader continues to lead.
 
 use crate::core::Core;
 use crate::leader_state::Transfer;
@@ -70,6 +70,7 @@ impl Core {
         if self.progress(target).is_some_and(|p| p.matched == last) {
             why!(self, "{target} has the whole log -> it may take over");
             let term = self.hard.term;
+            self.give_up_lease();
             self.send(target, Message::TimeoutNow { term });
         }
     }

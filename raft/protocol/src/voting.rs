@@ -75,6 +75,8 @@ impl Core {
             Some("its term is not above the own")
         } else if self.leader_is_live() {
             Some("a leader is live")
+        } else if self.withholds_vote() {
+            Some("a lease may last")
         } else if !self.is_up_to_date(last_index, last_term) {
             Some("its log is behind")
         } else if self.not_voting_reason().is_some() {
@@ -131,6 +133,13 @@ impl Core {
             return why!(
                 self,
                 "vote for {from} in term {term}: a leader is live -> ignore"
+            );
+        }
+        // A leader that hands over has given its lease up.
+        if self.withholds_vote() && !transfer {
+            return why!(
+                self,
+                "vote for {from} in term {term}: a lease may last -> ignore"
             );
         }
         if term > self.hard.term {

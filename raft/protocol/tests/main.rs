@@ -4,6 +4,7 @@ mod bootstrap;
 mod durability;
 mod failover;
 mod flow;
+mod leases;
 mod malformed;
 mod membership;
 mod paper;

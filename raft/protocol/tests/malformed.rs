@@ -92,12 +92,14 @@ fn kinds(mut n: impl FnMut() -> u64) -> Vec<Message> {
         },
         13 => Message::TimeoutNow { term: n() },
         14 => Message::TimeoutRefused { term: n() },
+        15 => Message::LeaseRequest { term: n(), sent: 0 },
+        16 => Message::LeaseGrant { term: n(), sent: 0 },
         _ => Message::AppendReply {
             term: n(),
             verdict: AppendVerdict::NeedSnapshot,
         },
     };
-    (0..16).map(&mut one).collect()
+    (0..18).map(&mut one).collect()
 }
 
 /// A follower, a leader, a pre-candidate and a node that lost its state, all with the log [1 1 2]

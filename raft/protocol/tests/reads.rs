@@ -92,16 +92,27 @@ fn an_answer_to_a_round_that_was_not_sent_is_ignored() {
 }
 
 #[test]
+fn an_answer_that_overtook_appends_confirms_a_read_and_repeats_no_append() {
+    let mut solo = leader();
+    solo.step(Input::Propose(vec![Payload::from("a")]));
+    let round = rounds_in(&solo.step(Input::Read(1)))[0];
+    let out = solo.answer(2, 1, round | OVERTAKES);
+    assert_eq!(answers(&out), [(1, Ok(1))]);
+    assert!(appends_in(&out).is_empty());
+    assert_eq!(appends_in(&solo.answer(2, 1, round)), [2]);
+}
+
+#[test]
 fn reads_gather_while_rounds_are_in_flight() {
     let mut solo = leader();
     let reads = 1..=20;
     let sent: Vec<u64> = reads
         .flat_map(|id| rounds_in(&solo.step(Input::Read(id))))
         .collect();
-    assert_eq!(sent.len(), 4, "the number of rounds is limited");
+    assert_eq!(sent.len(), 8, "the number of rounds is limited");
 
     // The answer to the first round frees a place. The next round serves all the reads that wait,
-    // and confirms the three rounds before it.
+    // and confirms the seven rounds before it.
     let next = rounds_in(&solo.answer(2, 1, sent[0]));
     assert_eq!(next.len(), 1);
     let out = solo.answer(2, 1, next[0]);
@@ -220,11 +231,78 @@ fn forwarded_reply(index: Option<Index>) -> Envelope {
 }
 
 #[test]
-fn a_leader_serves_reads_of_its_followers() {
+fn a_follower_that_is_a_quorum_with_its_leader_is_answered_at_once() {
     let mut solo = leader();
+    assert_eq!(forward(&mut solo).messages, [forwarded_reply(Some(1))]);
+}
+
+#[test]
+fn a_follower_of_five_waits_for_a_round() {
+    let mut solo = Solo::leader(5, &[], 0);
+    solo.persist();
+    solo.acknowledge(2, 1, 1);
+    solo.acknowledge(3, 1, 1);
+    let round = rounds_in(&forward(&mut solo))[0];
+    let reply = forwarded_reply(Some(1));
+    assert!(!solo.answer(2, 1, round).messages.contains(&reply));
+    assert!(solo.answer(4, 1, round).messages.contains(&reply));
+}
+
+#[test]
+fn a_follower_waits_until_the_term_has_committed_an_entry() {
+    let mut solo = Solo::leader(3, &[], 0);
+    solo.persist();
+    assert!(forward(&mut solo).messages.is_empty());
+    let round = rounds_in(&solo.acknowledge(2, 1, 1))[0];
+    let out = solo.answer(2, 1, round);
+    assert!(out.messages.contains(&forwarded_reply(Some(1))));
+}
+
+#[test]
+fn a_learner_waits_for_a_round() {
+    let mut start = start(2, &[], 0);
+    start.base.membership.learners.insert(3, 3);
+    let mut solo = Solo::from(start);
+    solo.campaign();
+    solo.pre_vote_granted(2, 1);
+    solo.persist();
+    solo.vote_granted(2, 1);
+    solo.persist();
+    solo.acknowledge(2, 1, 1);
     let round = rounds_in(&forward(&mut solo))[0];
     let out = solo.answer(2, 1, round);
     assert!(out.messages.contains(&forwarded_reply(Some(1))));
+}
+
+#[test]
+fn a_voter_of_only_one_half_of_a_joint_membership_waits_for_a_round() {
+    let mut solo = leader();
+    solo.step(Input::Change(Change::Remove(3)));
+    let round = rounds_in(&forward(&mut solo))[0];
+    let out = solo.answer(2, 1, round);
+    assert!(out.messages.contains(&forwarded_reply(Some(1))));
+}
+
+#[test]
+fn the_reply_tells_a_follower_what_is_committed_and_nothing_waits_for_a_sync() {
+    let mut cluster = Cluster::new(3, settings(), 1);
+    cluster.elect(1);
+    cluster.propose(1, "a");
+    cluster.settle();
+    assert_eq!(cluster.core(3).status().commit, 1);
+    cluster.step(3, Input::Read(1));
+    cluster.deliver_all();
+    cluster.deliver_all();
+    assert_eq!(cluster.node(3).applied, 2);
+
+    // Entry 3 is on no disk.
+    cluster.propose(1, "b");
+    cluster.deliver_all();
+    cluster.checker.read_asked(3, 2);
+    cluster.step(3, Input::Read(2));
+    cluster.deliver_all();
+    cluster.deliver_all();
+    assert_eq!(cluster.checker.answered, 1);
 }
 
 #[test]

@@ -144,6 +144,8 @@ fn kinds() -> Vec<(Message, &'static str)> {
         ),
         (Message::TimeoutNow { term: 300 }, "0aac02"),
         (Message::TimeoutRefused { term: 7 }, "0b07"),
+        (Message::LeaseRequest { term: 7, sent: 300 }, "0c07ac02"),
+        (Message::LeaseGrant { term: 7, sent: 300 }, "0d07ac02"),
     ]
 }
 
@@ -173,9 +175,11 @@ fn every_kind_has_golden_bytes() {
         Message::ReadIndexReply { .. } => 9,
         Message::TimeoutNow { .. } => 10,
         Message::TimeoutRefused { .. } => 11,
+        Message::LeaseRequest { .. } => 12,
+        Message::LeaseGrant { .. } => 13,
     };
     let seen: std::collections::BTreeSet<i32> = kinds().iter().map(|(m, _)| kind(m)).collect();
-    assert_eq!(seen.len(), 12);
+    assert_eq!(seen.len(), 14);
 }
 
 #[test]

@@ -19,6 +19,9 @@ pub fn settings() -> Settings {
     Settings {
         election_ticks: 10,
         heartbeat_ticks: 3,
+        // Most tests have no clock, so a node that waited after its restart would never vote.
+        lease_time: 0,
+        grant_time: 0,
         max_append_bytes: 400,
         max_inflight: 4,
         max_inflight_bytes: 1000,

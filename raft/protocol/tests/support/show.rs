@@ -166,6 +166,8 @@ pub fn message(m: &Message) -> String {
         } => format!("ReadIndexReply t{term} #{id} {index:?}"),
         Message::TimeoutNow { term } => format!("TimeoutNow t{term}"),
         Message::TimeoutRefused { term } => format!("TimeoutRefused t{term}"),
+        Message::LeaseRequest { term, sent } => format!("LeaseRequest t{term} from time {sent}"),
+        Message::LeaseGrant { term, sent } => format!("LeaseGrant t{term} from time {sent}"),
     }
 }
 

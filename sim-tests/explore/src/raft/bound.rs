@@ -21,6 +21,8 @@ pub struct Bound {
     pub finish: u16,
     /// Crashes.
     pub crashes: u8,
+    /// How often the time of a lease passes: on all clocks together, unless `free_clocks` is set.
+    pub waits: u8,
     /// Steps whose write is not yet on disk when the next event happens to the same node. With 0, a
     /// crash loses nothing but memory.
     pub lags: u8,
@@ -31,12 +33,23 @@ pub struct Bound {
     pub pre_votes: bool,
     /// An append carries all missing entries, instead of one.
     pub whole_appends: bool,
+    /// Node 1 leads at the start. It always does if members change.
+    pub led: bool,
+    /// Leaders ask for leases, and answer reads by them.
+    pub leases: bool,
+    /// Each clock advances alone. Leases assume that this does not happen.
+    pub free_clocks: bool,
 }
 
 impl Bound {
     /// The voters, and the learner if there is one.
     pub fn members(&self) -> u8 {
         self.nodes + u8::from(self.changes > 0)
+    }
+
+    /// Whether node 1 leads at the start.
+    pub fn starts_led(&self) -> bool {
+        self.led || self.changes > 0
     }
 }
 
@@ -53,10 +66,14 @@ impl Default for Bound {
             changes: 0,
             finish: 0,
             crashes: 0,
+            waits: 0,
             lags: 0,
             in_flight: 1,
             pre_votes: false,
             whole_appends: false,
+            led: false,
+            leases: false,
+            free_clocks: false,
         }
     }
 }

@@ -16,6 +16,7 @@ pub fn event(event: &Event) -> String {
         Event::Beat => "a heartbeat is due",
         Event::Propose => "a client's command",
         Event::Read => "a client's read",
+        Event::Wait => "the time of a lease passes",
         Event::Crash => "crashes and restarts",
         Event::Receive(..) => "a message",
     };
@@ -163,5 +164,7 @@ pub fn message(m: &Message) -> String {
         }
         Message::TimeoutNow { term } => format!("TimeoutNow t{term}"),
         Message::TimeoutRefused { term } => format!("TimeoutRefused t{term}"),
+        Message::LeaseRequest { term, sent } => format!("LeaseRequest t{term} from time {sent}"),
+        Message::LeaseGrant { term, sent } => format!("LeaseGrant t{term} from time {sent}"),
     }
 }

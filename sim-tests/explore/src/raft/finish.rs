@@ -73,8 +73,9 @@ impl Group {
     /// Returns the state at the end if the change does not finish.
     fn run(mut self) -> Result<(), String> {
         let all: Vec<NodeId> = self.cores.keys().copied().collect();
-        for _ in 0..TICKS {
+        for tick in 0..TICKS {
             for id in &all {
+                self.step(*id, Input::Clock(tick.into()));
                 self.step(*id, Input::Tick);
                 while let Some((from, Envelope { to, message })) = self.mail.pop_front() {
                     self.step(to, Input::Receive { from, message });

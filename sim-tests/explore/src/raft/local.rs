@@ -28,6 +28,8 @@ pub struct Local {
     pub lives: u8,
     /// Reads received since the last restart.
     pub asked: u8,
+    /// The clock, which a lease and a grant last one unit of. The core is told when it asks.
+    pub clock: Time,
 }
 
 /// An event at a node.
@@ -51,6 +53,8 @@ pub enum Event {
     Propose,
     /// A client asks for a linearizable read.
     Read,
+    /// The clock advances by the time of a lease. No tick comes, as in a process that is paused.
+    Wait,
     /// The node loses everything that is not on its disk, and restarts.
     Crash,
     /// A message from a node arrives.
@@ -120,7 +124,9 @@ impl Local {
             pending: VecDeque::new(),
             lives: 0,
             asked: 0,
+            clock: 0,
         };
+        local.core.step(Input::Leases(bound.leases));
         local.core.canonical();
         local
     }
@@ -214,6 +220,10 @@ impl Local {
                 effect.take(out);
                 done
             }
+            Event::Wait => {
+                self.clock += 1;
+                true
+            }
             Event::Beat => self.leads() && self.input(Input::Tick, effect),
             Event::Propose => {
                 // The payload is derived from term and index. Two leaders of one term are reported
@@ -249,6 +259,9 @@ impl Local {
 
     /// Steps the core. Returns true: an input is always possible.
     fn input(&mut self, input: Input, effect: &mut Effect) -> bool {
+        if self.core.needs_clock(&input) {
+            effect.take(self.core.step(Input::Clock(self.clock)));
+        }
         let out = self.core.step(input);
         self.pending.extend(out.write.iter().cloned());
         effect.take(out);
@@ -366,7 +379,7 @@ impl Local {
         if bound.reads > 0 {
             self.lives += 1;
         }
-        self.asked = 0;
+        (self.asked, self.clock) = (0, 0);
         self.core = Core::new(Start {
             id,
             settings: settings(bound, explain),
@@ -379,6 +392,9 @@ impl Local {
             bootstrapped: true,
             state_lost: false,
         });
+        if bound.leases {
+            self.core.step(Input::Leases(true));
+        }
     }
 
     /// Whether `message` from `from` can have no effect here, now or later.
@@ -394,7 +410,9 @@ impl Local {
                 Message::VoteReply { granted, .. } => {
                     !granted || over(Role::Candidate) || !self.core.wants_vote_of(from)
                 }
-                Message::AppendReply { .. } | Message::HeartbeatReply { .. } => over(Role::Leader),
+                Message::AppendReply { .. }
+                | Message::HeartbeatReply { .. }
+                | Message::LeaseGrant { .. } => over(Role::Leader),
                 _ => false,
             }
     }
@@ -404,6 +422,8 @@ fn settings(bound: &Bound, explain: bool) -> Settings {
     Settings {
         election_ticks: ELECTION_TICKS,
         heartbeat_ticks: 1,
+        lease_time: bound.leases.into(),
+        grant_time: bound.leases.into(),
         max_append_bytes: if bound.whole_appends { 1 << 30 } else { 1 },
         // Limits that are never reached, as `Core::canonical` requires.
         max_inflight: 1 << 20,

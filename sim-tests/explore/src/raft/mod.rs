@@ -22,6 +22,11 @@
 //! emptied never comes back under its number. So it is one to which nothing happens any more, and
 //! needs no step.
 //!
+//! **Leases** have a clock in each node, which advances in steps of a lease's time. All clocks step
+//! together, and a grant lasts exactly as long as a lease. That is the limit of what leases assume:
+//! a lease never outlasts its grant. Ticks are independent of that clock. With `free_clocks` each
+//! clock steps alone, and the search finds a stale read.
+//!
 //! **The bound** ([`Bound`]) counts terms, commands, reads, heartbeats, crashes and lagging writes
 //! over a whole path. It does not count lost, late or repeated messages: each link between two
 //! nodes keeps the newest `in_flight` messages, and each of these may arrive any number of times,
@@ -30,7 +35,7 @@
 //! the same link.
 //!
 //! **Left out without loss:**
-//! - Time. A timeout passes when the search decides so. A node gives up its leader, and a leader
+//! - Ticks. A timeout passes when the search decides so. A node gives up its leader, and a leader
 //!   its leadership, when that makes a difference: when another node asks for a vote, or when the
 //!   node itself becomes a candidate.
 //! - Pre-votes, unless `pre_votes` is set. They promise nothing. Without them any node may become a

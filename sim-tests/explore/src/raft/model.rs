@@ -40,6 +40,7 @@ const CRASHES: usize = 3;
 const LAGS: usize = 4;
 const TRANSFERS: usize = 5;
 const CHANGES: usize = 6;
+const WAITS: usize = 7;
 
 /// The cause of a step. The last field is true if the step's write stays pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +96,7 @@ impl Raft {
             (Event::Beat, bound.beats),
             (Event::Transfer, bound.transfers),
             (Event::Crash, bound.crashes),
+            (Event::Wait, bound.waits),
         ];
         let within = |(event, limit)| (limit > 0).then_some(event);
         events.extend(limited.into_iter().filter_map(within));
@@ -132,7 +134,7 @@ impl Raft {
     fn visit(&mut self, state: &State, mut see: impl FnMut(Cause, Result<State, String>)) {
         // Without pre-votes the nodes of the first state differ only in their ids. So it is enough
         // that node 1 is the first candidate.
-        let alike = !self.bound.pre_votes && self.bound.changes == 0;
+        let alike = !self.bound.pre_votes && !self.bound.starts_led();
         let first = alike && *state == self.first;
         let nodes = if first {
             1
@@ -181,6 +183,24 @@ impl Raft {
             Cause::Own(_, event, _) => Some(&self.events[event]),
             Cause::Arrival(..) => None,
         };
+        if let Cause::Own(_, kind, _) = cause
+            && event == Some(&Event::Wait)
+            && !self.bound.free_clocks
+        {
+            // The step of the first node stands for all.
+            if node > 0 {
+                return None;
+            }
+            for other in &mut next.nodes[1..usize::from(self.bound.members())] {
+                match self
+                    .tables
+                    .happen(*other, kind as Number, false, &Event::Wait)?
+                {
+                    Ok(change) => *other = change.node,
+                    Err(broken) => return Some(Err(broken)),
+                }
+            }
+        }
         let calm = change.calm && !matches!(event, Some(Event::Read | Event::Crash));
         if calm {
             return Some(Ok(next));
@@ -228,6 +248,7 @@ impl Raft {
             Some(Event::Transfer) => (TRANSFERS, self.bound.transfers),
             Some(Event::Change(_)) => (CHANGES, self.bound.changes),
             Some(Event::Crash) => (CRASHES, self.bound.crashes),
+            Some(Event::Wait) => (WAITS, self.bound.waits),
             _ => return Some(spent),
         };
         spent[at] += 1;

@@ -145,13 +145,13 @@ impl Tables {
         }
     }
 
-    /// The numbers of the nodes at the start. They have done nothing; or, if members change, node 1
-    /// leads term 1, and everybody has its first entry and knows that it is committed.
+    /// The numbers of the nodes at the start. They have done nothing; or node 1 leads term 1, and
+    /// everybody has its first entry, knows that it is committed, and has granted any lease.
     pub fn first_nodes(&mut self) -> Vec<Number> {
         let new = |id| Local::new(id, &self.bound, self.explain);
         let members = 1..=NodeId::from(self.bound.members());
         let mut nodes: Vec<Local> = members.clone().map(new).collect();
-        if self.bound.changes > 0 {
+        if self.bound.starts_led() {
             elect_first(&mut nodes, &self.bound);
         }
         members

@@ -35,6 +35,9 @@ pub struct Options {
     /// Crashes
     #[arg(long, default_value_t = 1)]
     crashes: u8,
+    /// How often the time of a lease passes
+    #[arg(long, default_value_t = 0)]
+    waits: u8,
     /// Steps whose write is not yet on disk when the next event happens to the node
     #[arg(long, default_value_t = 1)]
     lags: u8,
@@ -47,6 +50,15 @@ pub struct Options {
     /// An append carries all missing entries, instead of one
     #[arg(long)]
     whole_appends: bool,
+    /// Node 1 leads at the start
+    #[arg(long)]
+    led: bool,
+    /// Leaders ask for leases, and answer reads by them
+    #[arg(long)]
+    leases: bool,
+    /// Each clock advances alone, against what leases assume
+    #[arg(long)]
+    free_clocks: bool,
     /// Seconds after which to stop
     #[arg(long, default_value_t = 600)]
     secs: u64,
@@ -68,10 +80,14 @@ impl Options {
             changes: self.changes,
             finish: self.finish,
             crashes: self.crashes,
+            waits: self.waits,
             lags: self.lags,
             in_flight: self.in_flight,
             pre_votes: self.pre_votes,
             whole_appends: self.whole_appends,
+            led: self.led,
+            leases: self.leases,
+            free_clocks: self.free_clocks,
         }
     }
 }
