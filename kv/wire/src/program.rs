@@ -12,6 +12,7 @@ use kv_redis::Reply;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use world::codec::decode_start;
 
 /// Commands that take effect atomically.
 #[derive(Serialize, Deserialize)]
@@ -49,4 +50,75 @@ pub enum EncodedStep<'a> {
         /// Whether the script may write.
         writes: bool,
     },
+}
+
+/// The code that a program runs first.
+#[derive(Debug, PartialEq, Eq)]
+pub struct FirstScript<'a> {
+    /// The digest of the source.
+    pub digest: &'a str,
+    /// The name of the function, if the source is a library.
+    pub function: Option<&'a str>,
+}
+
+/// The first fields of an [`EncodedStep`], with its variants in the same order.
+#[derive(Deserialize)]
+enum StepStart<'a> {
+    Op,
+    Reply,
+    Script {
+        digest: &'a str,
+        #[serde(borrow)]
+        _source: Option<&'a [u8]>,
+        #[serde(borrow)]
+        function: Option<&'a str>,
+    },
+}
+
+impl FirstScript<'_> {
+    /// Decodes only the start of an [`EncodedProgram`]. `None`: its first step is no script.
+    pub fn of(program: &[u8]) -> Option<FirstScript<'_>> {
+        // The grants, the level, the number of steps, and the first step.
+        let start: (Option<BTreeSet<Grant>>, u32, u64, StepStart<'_>) = decode_start(program)?;
+        match start.3 {
+            StepStart::Script {
+                digest, function, ..
+            } => Some(FirstScript { digest, function }),
+            StepStart::Op | StepStart::Reply => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn program(steps: Vec<EncodedStep<'_>>) -> Bytes {
+        world::codec::encode(&EncodedProgram {
+            grants: Some(BTreeSet::new()),
+            level: kv_redis::level::NEWEST,
+            steps,
+        })
+    }
+
+    #[test]
+    fn the_start_of_a_program_names_its_first_script() {
+        let script = || EncodedStep::Script {
+            digest: "digest".into(),
+            source: Some(Bytes::from_static(b"source")),
+            function: Some("name".into()),
+            keys: vec![Bytes::from_static(b"key")].into(),
+            args: Vec::new().into(),
+            seed: 7,
+            database: 1,
+            writes: true,
+        };
+        let first = FirstScript {
+            digest: "digest",
+            function: Some("name"),
+        };
+        assert_eq!(FirstScript::of(&program(vec![script()])), Some(first));
+        let reply = EncodedStep::Reply(Cow::Owned(Reply::ok()));
+        assert_eq!(FirstScript::of(&program(vec![reply, script()])), None);
+    }
 }

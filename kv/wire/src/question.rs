@@ -69,6 +69,7 @@ pub enum QuestionReply {
     Long(u64),
     /// To programs: the outcomes of the first ones, at least of one. If there are [`Effects`], a
     /// read set and a write set, the outcomes are valid only once the caller has committed those.
+    /// No quorum may have confirmed their leader.
     Computed(Vec<Vec<Outcome>>, Option<Box<Effects>>),
     /// The leader cannot execute the first program optimistically, for this reason.
     Stopped(Obstacle),

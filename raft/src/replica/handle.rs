@@ -1,6 +1,6 @@
 //! The handle of a running replica: what the server and its clients call.
 
-use super::apply::events::{Apply, Asked, Query, Waiter};
+use super::apply::events::{Apply, Asked, Query, Quorum, Waiter};
 use super::apply::typed::{QuerySlot, TypedCommand};
 use super::consensus::events::Event;
 use super::error::{ProposeError, ReadError, TransferError};
@@ -18,7 +18,7 @@ use raft_protocol::{NodeId, Term};
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use world::clock::{now, timeout, unix_ms};
@@ -222,11 +222,22 @@ impl<M: Machine> Replica<M> {
         deadline: Duration,
         watch: Stopwatch,
     ) -> Result<Bytes, ReadError> {
+        self.read_with(query, Quorum::Before, deadline, watch).await
+    }
+
+    async fn read_with(
+        &self,
+        query: Asked,
+        quorum: Quorum,
+        deadline: Duration,
+        watch: Stopwatch,
+    ) -> Result<Bytes, ReadError> {
         let (reply, answer) = oneshot::channel();
         let event = Event::Read(Query {
             query,
             reply,
             watch,
+            quorum,
         });
         let read = async {
             if let Some(place) = self.shared.raft.try_reserve() {
@@ -378,6 +389,33 @@ impl<M: TypedMachine> Replica<M> {
     ) -> Result<(M::Answer, Charge), ReadError> {
         self.read_typed_timed(query, deadline, &Stopwatch::default())
             .await
+    }
+
+    /// Like [`Replica::read_typed_timed`], but a leader answers first, from all that it knows to be
+    /// committed. It asks a quorum afterwards, and only if `needs_quorum` says so of the answer.
+    ///
+    /// Such an answer is linearizable. Any other may be stale, because the leader may be deposed.
+    /// The caller has to validate it, for example with a command.
+    pub async fn read_optimistically(
+        &self,
+        query: M::Query,
+        needs_quorum: fn(&M::Answer) -> bool,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Result<(M::Answer, Charge), ReadError> {
+        let (began, slot) = (now(), Arc::new(QuerySlot::<M>::new(query)));
+        let (typed, assumed) = (Arc::downgrade(&slot), Arc::new(OnceLock::new()));
+        let deferred = Quorum::Deferred(assumed.clone());
+        self.read_with(Asked::Typed(typed), deferred, deadline, watch.clone())
+            .await?;
+        let (answer, charge) = slot.take().ok_or(ReadError::Stopped)?;
+        if assumed.get().is_some() && needs_quorum(&answer) {
+            let left = deadline.saturating_sub(began.elapsed());
+            let nothing = Asked::Bytes(Bytes::new());
+            self.read_with(nothing, Quorum::After(assumed), left, watch.clone())
+                .await?;
+        }
+        Ok((answer, charge))
     }
 
     /// Like [`Replica::inspect`], with values; see [`Replica::read_typed`].

@@ -58,6 +58,12 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     try_decode(bytes).ok()
 }
 
+/// Decodes the value with which bytes begin, and ignores the rest.
+pub fn decode_start<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
+    let (value, _) = postcard::take_from_bytes(bytes).ok()?;
+    Some(value)
+}
+
 /// A message of a channel that has versions. Its first byte is the version. A release without the
 /// channel answers with the `Malformed` of its own protocol, which begins with 12: no version may
 /// take that number.

@@ -6,8 +6,8 @@ use crate::replica::error::{ProposeError, ReadError};
 use crate::replica::flow::admission::Admitted;
 use crate::store::{Install, Installed, Stamp, StoreError};
 use bytes::Bytes;
-use raft_protocol::{Entry, Index, Membership, SnapshotMeta};
-use std::sync::Weak;
+use raft_protocol::{Entry, Index, Membership, SnapshotMeta, Term};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::oneshot;
 
 /// Limit for the committed entries that the apply task has received and not applied yet, in bytes.
@@ -27,6 +27,28 @@ pub(crate) struct Query {
     pub(crate) query: Asked,
     pub(crate) reply: oneshot::Sender<Result<Bytes, ReadError>>,
     pub(crate) watch: Stopwatch,
+    pub(crate) quorum: Quorum,
+}
+
+/// When a quorum confirms the leader for a linearizable read.
+pub(crate) enum Quorum {
+    /// Before the query is answered.
+    Before,
+    /// Only if the caller asks for it afterwards. A leader puts what it has assumed into the cell.
+    /// Any other member leaves the cell empty, and does as for [`Quorum::Before`].
+    Deferred(Arc<OnceLock<Assumed>>),
+    /// Now, for a deferred query that has been answered. The reply is empty.
+    After(Arc<OnceLock<Assumed>>),
+}
+
+/// A read index that a leader has taken without a quorum. It is valid if a quorum later confirms
+/// that leader in the same term.
+#[derive(Clone, Copy)]
+pub(crate) struct Assumed {
+    /// The id of the read, for the simulation's checkers.
+    pub(crate) read: u64,
+    pub(crate) term: Term,
+    pub(crate) index: Index,
 }
 
 impl Query {
@@ -37,6 +59,7 @@ impl Query {
             query,
             reply,
             watch,
+            quorum: Quorum::Before,
         }
     }
 }

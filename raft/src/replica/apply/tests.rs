@@ -284,11 +284,7 @@ fn reads_without_a_client_make_space_for_others() {
         let queries = |n: usize| {
             let pairs = (0..n).map(|_| oneshot::channel());
             let (replies, answers): (Vec<_>, Vec<_>) = pairs.unzip();
-            let query = |reply| Query {
-                query: Asked::Bytes(Bytes::new()),
-                reply,
-                watch: Default::default(),
-            };
+            let query = |reply| Query::new(Asked::Bytes(Bytes::new()), reply);
             (replies.into_iter().map(query).collect::<Vec<_>>(), answers)
         };
         for _ in 0..3 {

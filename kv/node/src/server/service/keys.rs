@@ -1,6 +1,7 @@
 //! Reads keys, and proposes the commands that write them.
 
 use super::KvService;
+use super::questions::{has_only_programs, needs_quorum};
 use crate::server::proposer::Unfit;
 use crate::server::served::Served;
 use crate::server::{clocks, measuring};
@@ -90,7 +91,14 @@ impl KvService {
             deadline = Box::pin(self.until_clocks(deadline, watch)).await?;
         }
         let clocks_term = self.shared.clocks_term();
-        let read = self.replica.read_typed_timed(query, deadline, watch).await;
+        let replica = &self.replica;
+        let read = match has_only_programs(&query) {
+            // Boxed, or the future of every read would be as large as this one.
+            true => {
+                Box::pin(replica.read_optimistically(query, needs_quorum, deadline, watch)).await
+            }
+            false => replica.read_typed_timed(query, deadline, watch).await,
+        };
         let reply = read.map_err(|error| self.unread(error))?;
         let level = self.shared.level();
         // A term has begun meanwhile, and the state that was read may lack the outage before it.

@@ -23,6 +23,30 @@ pub(crate) trait Runner: Send + Sync {
     fn job(&self, program: &Bytes) -> Option<Arc<dyn kv_engine::Job>>;
 }
 
+/// Whether a query has programs and nothing else. A leader runs those before it asks a quorum.
+pub(super) fn has_only_programs(query: &Query) -> bool {
+    matches!(query, Query::Each(asked) if asked.programs.len() == asked.questions.questions.len())
+}
+
+/// Whether an answer to programs could show a client the state of a deposed leader. Outcomes with
+/// effects cannot: they count only if an entry finds all that the programs have read unchanged. And
+/// a program that was not executed is only sent again.
+pub(super) fn needs_quorum(answer: &Answer) -> bool {
+    let is_final = |reply: &QuestionReply| {
+        !matches!(
+            reply,
+            QuestionReply::Computed(_, Some(_))
+                | QuestionReply::Stopped(_)
+                | QuestionReply::NoSource
+                | QuestionReply::AskAlone
+        )
+    };
+    match answer {
+        Answer::Each(all) => all.iter().any(|(_, reply)| is_final(reply)),
+        _ => true,
+    }
+}
+
 impl KvService {
     /// The answers of this member, whether it leads or not.
     pub(crate) async fn answer_here(&self, questions: Questions, deadline: Duration) -> Response {
