@@ -105,7 +105,8 @@ async fn a_flush_holds_for_a_server_that_had_never_reached_the_scripts() {
 
 #[simulated::test]
 async fn a_late_answer_does_not_bring_a_flushed_script_back() {
-    let cluster = groups(2).await;
+    // The leases of this level are so short that the server hears of the flush before the answer.
+    let cluster = at_level(kv_redis::level::LONG_SCRIPT_LEASES - 1, 2).await;
     let [with, without] = with_and_without_scripts(&cluster).await;
     let test = async move {
         let (mut near, mut far, mut slow) = (
@@ -131,10 +132,14 @@ async fn a_late_answer_does_not_bring_a_flushed_script_back() {
         let late = call.clone();
         let late = world::sync::spawn(async move { ask(&mut slow, &late).await });
         sleep(Duration::from_millis(50)).await;
-        ask(&mut near, "script flush").await;
+        let flush = world::sync::spawn(async move { ask(&mut near, "script flush").await });
+        while world::observe::sink::hits("script: a server hears of a flush") == 0 {
+            assert!(is_unknown(&ask(&mut far, &other).await));
+        }
         assert!(is_unknown(&ask(&mut far, &call).await));
         assert_eq!(late.await.expect("it ends"), Reply::Integer(7));
         assert!(is_unknown(&ask(&mut far, &call).await));
+        assert_eq!(flush.await.expect("it ends"), Reply::ok());
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

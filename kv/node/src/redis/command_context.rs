@@ -145,6 +145,12 @@ impl CommandContext {
         self
     }
 
+    /// Records why the command's own attempt at its group's leader has failed, so that the engine
+    /// does not repeat it. `None` changes nothing.
+    pub(super) fn retry_after(&mut self, reason: Option<RetryReason>) {
+        self.caller.retry_reason = reason.or(self.caller.retry_reason);
+    }
+
     /// Sets the client's address, by which clients take turns under overload.
     pub(super) fn for_client(mut self, address: IpAddr) -> CommandContext {
         self.caller.client = match address {

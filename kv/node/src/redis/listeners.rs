@@ -163,8 +163,9 @@ impl RedisPorts {
         let watching = Box::pin(cut_off::watch(&service, &dismissal));
         let timeout = self.options.timeout.unwrap_or(TIMEOUT);
         let keys =
-            CommandContext::new(Kind::Proxy, service.clone(), shared.engine.clone(), timeout);
-        let following = Box::pin(eviction::follow_limits(keys, service.group));
+            || CommandContext::new(Kind::Proxy, service.clone(), shared.engine.clone(), timeout);
+        let following = Box::pin(eviction::follow_limits(keys(), service.group));
+        let renewing = Box::pin(shared.scripts.renew_lease(keys()));
         let readying = Box::pin(shared.readiness.follow(client.ctrlers().clone()));
         let run = async |kind, is_sentinel, listener: Option<StreamPort>| match listener {
             Some(listener) => {
@@ -194,6 +195,7 @@ impl RedisPorts {
             never = &mut reading => match never {},
             never = watching => match never {},
             never = following => match never {},
+            never = renewing => match never {},
             never = readying => match never {},
             never = shared.stalls.run() => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.

@@ -3,7 +3,7 @@
 
 mod scripts;
 
-pub(super) use scripts::{FLUSHED, max_shared_bytes, share};
+pub(super) use scripts::{EVICTED, FLUSHED, max_shared_bytes, share};
 
 use bytes::Bytes;
 use kv_redis::parse::{self, Clock};

@@ -8,10 +8,12 @@
 mod burst;
 mod cache;
 mod executions;
+mod function;
 mod host;
 mod job;
 mod keyless;
 mod keyless_replies;
+mod lease;
 mod library;
 mod light;
 mod listings;
@@ -30,9 +32,10 @@ use super::acl::Denial;
 use super::command_context::{CommandContext, Kind, Outcomes, is_slotless};
 use super::errors::noperm;
 use bytes::Bytes;
-use cache::{Cache, STORED};
+use cache::Cache;
 use ctrler::access::{Rights, audit};
 use executions::Executions;
+use function::{Attempt, Checked};
 use futures_util::future::join;
 use keyless_replies::KeylessExecutor;
 use kv_engine::PlainJob;
@@ -46,6 +49,7 @@ use kv_wire::capacity::{MAX_KEYS, are_many};
 use kv_wire::txn::workspace::Workspace;
 use listings::Listings;
 use program::{Program, Step};
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,8 +164,13 @@ impl Scripts {
         self.cache.len()
     }
 
+    /// Keeps the lease of the cache, until the future is dropped. `context` must reach all keys.
+    pub(super) async fn renew_lease(&self, context: CommandContext) -> Infallible {
+        self.cache.renew(&context).await
+    }
+
     /// Executes tasks as one transaction.
-    pub(super) async fn perform(&self, caller: Caller, tasks: Vec<Task>) -> Outcomes {
+    pub(super) async fn perform(&self, mut caller: Caller, tasks: Vec<Task>) -> Outcomes {
         if caller.port == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys)) {
             return Err(super::command_context::cross_slot());
         }
@@ -177,6 +186,16 @@ impl Scripts {
         }
         // A script finds out only while it runs whether it needs the commands of JSON.
         caller.context.has_level(JSON).await?;
+        let mut checked = Checked::new();
+        if let [Task::Script(request)] = &tasks[..]
+            && request.script == Script::Function
+        {
+            let attempt = Box::pin(self.call_beside_check(&caller, request, &mut checked)).await;
+            match attempt {
+                Attempt::Done(outcomes) => return outcomes,
+                Attempt::Retry(reason) => caller.context.retry_after(reason),
+            }
+        }
         let flushes = |task: &Task| matches!(task, Task::Library(Library::ScriptFlush, _));
         let flushes = tasks.iter().any(flushes);
         let (mut steps, mut unshared) = (Vec::with_capacity(tasks.len()), Vec::new());
@@ -184,7 +203,10 @@ impl Scripts {
             steps.push(match task {
                 Task::Op(op) => Step::Op(op),
                 Task::Keyless(asked) => Step::Keyless(asked),
-                Task::Script(request) => self.with_code(&caller, request, &mut unshared).await?,
+                Task::Script(request) => {
+                    self.with_code(&caller, request, &mut unshared, &mut checked)
+                        .await?
+                }
                 Task::Library(asked, args) => self.about_code(&caller.context, asked, args).await?,
             });
         }
@@ -204,8 +226,7 @@ impl Scripts {
         }
         caller.log_denial_in(&program);
         if flushes {
-            // With some slack for clocks that run at different speeds.
-            world::clock::sleep(cache::LEASE * 9 / 8).await;
+            world::clock::sleep(lease::flush_time()).await;
         }
         outcomes
     }
@@ -268,6 +289,7 @@ impl Scripts {
         caller: &Caller,
         request: Request,
         unshared: &mut Vec<Arc<Code>>,
+        checked: &mut Checked,
     ) -> Result<Step, Reply> {
         let request = match request.authorize(&caller.rights) {
             Ok(request) => request,
@@ -282,7 +304,7 @@ impl Scripts {
             Script::Source => {
                 self.cache.refresh(&caller.context).await;
                 Code::script(&request.name).map(|code| {
-                    let (code, is_stored) = self.cache.add(code.into(), !STORED);
+                    let (code, is_stored) = self.cache.add(code.into(), None);
                     unshared.extend((!is_stored).then(|| code.clone()));
                     with_flags(code)
                 })
@@ -293,8 +315,8 @@ impl Scripts {
                 .await?
                 .map(with_flags))
             .ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into())),
-            Script::Function => (self.cache.function(&caller.context, &lower()).await?)
-                .map(|(writes, code)| (Some(writes), code))
+            Script::Function => (self.check_function(caller, &request, checked).await?)
+                .map(|function| (Some(function.writes), function.library))
                 .ok_or_else(|| Reply::error("Function not found")),
         };
         let step = found.and_then(|(writes, code)| {
@@ -327,7 +349,7 @@ impl Scripts {
             // For an EVALSHA in the same transaction.
             Library::ScriptLoad => {
                 self.cache.refresh(context).await;
-                let _ = Code::script(&args[0]).map(|code| self.cache.add(code.into(), !STORED));
+                let _ = Code::script(&args[0]).map(|code| self.cache.add(code.into(), None));
             }
             _ => {}
         }

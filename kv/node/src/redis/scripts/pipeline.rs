@@ -1,6 +1,7 @@
 //! Consecutive scripts of a connection. They share an execution at a leader, or a transaction
 //! batch.
 
+use super::function::Checked;
 use super::program::{Program, Step};
 use super::{Caller, Request, Scripts, Task, supply};
 use crate::redis::command_context::{Kind, Outcomes};
@@ -33,11 +34,18 @@ impl Pipeline {
 impl Scripts {
     /// Executes the first scripts of a pipeline, at least one, and returns their outcomes.
     pub(in crate::redis) async fn perform_some(&self, all: &mut Pipeline) -> Vec<Outcomes> {
-        let mut unshared = Vec::new();
+        // All these scripts have arrived, so the calls of a function share one read of the library.
+        let (mut unshared, mut checked) = (Vec::new(), Checked::new());
         while all.ready.len() + all.fresh.len() > 1
             && let Some((caller, Task::Script(request))) = all.fresh.front()
             && let Some(program) = self
-                .prepare(caller, request, all.ready.is_empty(), &mut unshared)
+                .prepare(
+                    caller,
+                    request,
+                    all.ready.is_empty(),
+                    &mut unshared,
+                    &mut checked,
+                )
                 .await
         {
             all.ready
@@ -66,11 +74,12 @@ impl Scripts {
         request: &Request,
         is_first: bool,
         unshared: &mut Vec<Arc<Code>>,
+        checked: &mut Checked,
     ) -> Option<Arc<Program>> {
         if caller.port == Kind::Cluster && are_spread(&request.keys) {
             return None;
         }
-        let step = self.with_code(caller, request.clone(), unshared);
+        let step = self.with_code(caller, request.clone(), unshared, checked);
         let step = if is_first {
             step.await
         } else {

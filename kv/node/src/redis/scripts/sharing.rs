@@ -5,7 +5,9 @@ use super::cache::{MAX_WAIT, RESPITE};
 use super::library::max_shared_bytes;
 use super::program::Step;
 use super::{Caller, Scripts};
+use kv_redis::Reply;
 use kv_script::Code;
+use kv_wire::api::Outcome;
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now, timeout};
 use world::sync::lock;
@@ -65,10 +67,14 @@ impl Scripts {
             return true;
         }
         let program = self.program(caller, codes.iter().cloned().map(Step::Share).collect());
-        let is_stored = context.compute(program).await.is_ok();
-        for code in codes {
-            self.cache.add(code, is_stored);
+        let asked = now();
+        let Ok(outcomes) = context.compute(program).await else {
+            return false;
+        };
+        for (code, outcome) in codes.into_iter().zip(outcomes) {
+            let is_stored = outcome == Outcome::Reply(Reply::ok());
+            self.cache.add(code, is_stored.then_some(asked));
         }
-        is_stored
+        true
     }
 }

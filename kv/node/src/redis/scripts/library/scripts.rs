@@ -12,6 +12,9 @@ use world::codec::{decode, encode};
 
 /// The field with the number of flushes. By it a server learns that its own cache is void.
 pub(in crate::redis::scripts) const FLUSHED: &str = "flushed";
+/// The field with the number of scripts that have made room since the last flush. While it stays
+/// the same, a server knows that the scripts which it has stored are still there.
+pub(in crate::redis::scripts) const EVICTED: &str = "evicted";
 /// The field with the [`Shared`] scripts.
 const SHARED: &str = "shared";
 
@@ -61,7 +64,7 @@ impl Catalogue<'_, '_> {
             };
             let Some(victim) = victim else { break };
             world::mark!("script: a loaded one makes room");
-            self.call("hdel", &[victim])?;
+            self.evict(victim)?;
         }
         if shared.len() != before {
             self.call("hset", &[SHARED.into(), encode(&shared)])?;
@@ -83,10 +86,16 @@ impl Catalogue<'_, '_> {
         while (is_full(&shared) || self.bytes()? > Threshold::ScriptBytes.get())
             && let Some((oldest, _)) = shared.pop_front()
         {
-            self.call("hdel", &[oldest.into()])?;
+            self.evict(oldest.into())?;
         }
         self.call("hset", &[SHARED.into(), encode(&shared)])?;
         Ok(Reply::ok())
+    }
+
+    fn evict(&mut self, digest: Bytes) -> Result<(), Reply> {
+        self.call("hdel", &[digest])?;
+        self.call("hincrby", &[EVICTED.into(), "1".into()])
+            .map(drop)
     }
 
     fn shared(&mut self) -> Result<Shared, Reply> {
