@@ -181,6 +181,7 @@ async fn writers_that_are_faster_than_the_copy_are_slowed() {
 
 #[simulated::test]
 async fn a_shard_is_served_while_its_new_owner_is_down_with_half_of_it() {
+    Threshold::AnswerChunks.lower(1);
     let cluster = filled(100, 2000, 4 << 10).await;
     let new = cluster.leader(2).await;
     cluster.move_shard(0, 2).await;

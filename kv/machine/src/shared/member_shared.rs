@@ -10,6 +10,7 @@ use super::backup_pause::BackupPause;
 use super::heat::Heat;
 use super::limits::Limits;
 use super::lock_queue::LockQueue;
+use super::move_streams::MoveStreams;
 use super::move_throttle::MoveThrottle;
 use super::pinned_states::PinnedStates;
 use super::searches::Searches;
@@ -40,6 +41,7 @@ pub struct MemberShared {
     pub heat: Heat,
     pinned_states: PinnedStates,
     backup_pause: BackupPause,
+    move_streams: MoveStreams,
     move_throttle: MoveThrottle,
     limits: Limits,
     lock_queue: LockQueue,
@@ -58,6 +60,11 @@ impl MemberShared {
     /// Where changes wait during a hold.
     pub fn backup_pause(&self) -> &BackupPause {
         &self.backup_pause
+    }
+
+    /// How far the rows of moving shards have been sent.
+    pub fn move_streams(&self) -> &MoveStreams {
+        &self.move_streams
     }
 
     /// Where the writers of a shard wait for its move.

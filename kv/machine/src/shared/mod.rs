@@ -7,6 +7,7 @@ pub mod heat;
 pub mod limits;
 pub mod lock_queue;
 pub mod member_shared;
+pub mod move_streams;
 pub mod move_throttle;
 pub mod pinned_states;
 pub mod searches;

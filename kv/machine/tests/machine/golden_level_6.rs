@@ -4,6 +4,8 @@ use super::golden_feeds::has;
 use super::redis::op;
 use kv_machine::clocks::Readings;
 use kv_machine::command::Command;
+use kv_machine::copy_passes::Position;
+use kv_machine::wire::moves::MoveRequest;
 use kv_redis::Reply;
 use kv_redis::channels::Note;
 use kv_redis::popped::{Expiry, PopEvent};
@@ -199,4 +201,15 @@ fn golden_scans_with_short_cursors() {
         scan("zscan k 0"),
         "0018 03 057a7363616e 016b 0130 00 30 00 00",
     );
+}
+
+#[test]
+fn golden_streams_of_rows() {
+    let request = MoveRequest::CopyOn {
+        shard: 9,
+        from: Position::start(1, 2),
+        level: 6,
+        stream: 300,
+    };
+    has(request, "07 09 010200 06 ac02");
 }

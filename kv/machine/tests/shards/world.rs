@@ -182,7 +182,8 @@ impl World {
             MoveRequest::Pull { shard, .. }
             | MoveRequest::PullAt { shard, .. }
             | MoveRequest::Copy { shard, .. }
-            | MoveRequest::CopyAt { shard, .. } => {
+            | MoveRequest::CopyAt { shard, .. }
+            | MoveRequest::CopyOn { shard, .. } => {
                 match plan::pulled(group.ask(&query), *shard, ask.num) {
                     Ok(answer) => answer,
                     Err(freeze) => {

@@ -60,20 +60,28 @@ impl MoveHandler<'_> {
         {
             self.shared.move_throttle().sent(*shard, delta);
         }
-        match answer {
-            MoveReply::Delta(first) if leads => self.read_on(&ask, first).await,
-            answer if known || leads => answer,
+        match (answer, &ask.request) {
+            (MoveReply::Delta(first), &MoveRequest::CopyAt { shard, level, .. }) if leads => {
+                let next = first.next.clone();
+                MoveReply::Deltas(self.read_on(&ask, shard, level, vec![first], next).await)
+            }
+            (answer, _) if known || leads => answer,
             _ => self.leader(self.replica.leader().0),
         }
     }
 
-    /// Adds the next rows of a copy pass, so that short chunks do not take a round trip each.
-    async fn read_on(&self, ask: &MoveCall, first: Delta) -> MoveReply {
-        let MoveRequest::CopyAt { shard, level, .. } = ask.request else {
-            return MoveReply::Delta(first);
-        };
+    /// Adds the rows of a copy pass from `next` on to `deltas`. Short chunks share an answer, so
+    /// that they do not take a request each.
+    async fn read_on(
+        &self,
+        ask: &MoveCall,
+        shard: ShardId,
+        level: u32,
+        mut deltas: Vec<Delta>,
+        mut next: Next,
+    ) -> Vec<Delta> {
         let (num, by) = (ask.num, (ask.from.group, ask.from.uid));
-        let (mut bytes, mut next, mut deltas) = (first.bytes(), first.next.clone(), vec![first]);
+        let mut bytes: usize = deltas.iter().map(Delta::bytes).sum();
         while let Next::At(from) = next
             && plan::may_ask_early(&from)
             && deltas.len() < Threshold::AnswerChunks.get()
@@ -88,7 +96,9 @@ impl MoveHandler<'_> {
             };
             match self.query(&query).await {
                 Ok(PullReply::Delta(delta)) if delta.from == from => {
-                    world::mark!("round: an answer has several chunks");
+                    if !deltas.is_empty() {
+                        world::mark!("round: an answer has several chunks");
+                    }
                     self.shared.move_throttle().sent(shard, &delta);
                     (bytes, next) = (bytes + delta.bytes(), delta.next.clone());
                     deltas.push(delta);
@@ -96,7 +106,7 @@ impl MoveHandler<'_> {
                 _ => break,
             }
         }
-        MoveReply::Deltas(deltas)
+        deltas
     }
 
     fn leader(&self, leader: Option<NodeId>) -> MoveReply {
@@ -134,6 +144,22 @@ impl MoveHandler<'_> {
         match &ask.request {
             MoveRequest::Installed { .. } => Ok(MoveReply::Installed(self.query(&query).await?)),
             MoveRequest::Size { .. } => Ok(MoveReply::Size(self.query(&query).await?)),
+            MoveRequest::CopyOn { .. } if !self.replica.is_leader() => Ok(MoveReply::Busy),
+            MoveRequest::CopyOn {
+                shard,
+                from,
+                level,
+                stream,
+            } => {
+                let stream = self.shared.move_streams().get(*stream);
+                let mut sent = stream.lock().await;
+                let next = sent.clone().unwrap_or_else(|| Next::At(from.clone()));
+                let deltas = self.read_on(ask, *shard, *level, Vec::new(), next).await;
+                if let Some(last) = deltas.last() {
+                    *sent = Some(last.next.clone());
+                }
+                Ok(MoveReply::Deltas(deltas))
+            }
             MoveRequest::Pull { shard, .. }
             | MoveRequest::PullAt { shard, .. }
             | MoveRequest::Copy { shard, .. }

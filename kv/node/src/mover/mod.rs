@@ -11,16 +11,18 @@
 //! the leadership aborts its tasks. Commands that they have already sent name their configuration,
 //! so a late one changes nothing.
 //!
-//! A move is not slowed down in favour of clients.
+//! A move takes as much of the links and the log as leaves their queues short: see `window`.
 
 mod addresses;
 mod cancels;
 mod catch_up;
+mod fetcher;
 pub mod handler;
 mod level;
 mod peers;
 mod pull;
 mod quota;
+mod window;
 mod work;
 
 pub use peers::Peers;
@@ -41,6 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use window::Windows;
 use work::Work;
 
 /// Leadership and pending work are checked at least this often.
@@ -131,7 +134,7 @@ impl Mover {
 
     /// Runs migration tasks until the future is dropped.
     pub async fn run(self: Arc<Mover>) {
-        let mut running = Running::default();
+        let (mut running, windows) = (Running::default(), Windows::default());
         loop {
             // After its bootstrap a group rises to the lowest level before it does anything else.
             let is_rising = (1..LOWEST_SERVED).contains(&self.shared.level());
@@ -150,6 +153,7 @@ impl Mover {
                             let work = Work {
                                 mover: self.clone(),
                                 uid: pending_work.uid,
+                                windows: windows.clone(),
                             };
                             let handle = world::sync::spawn(work.run(task.clone()));
                             running.0.insert(task, handle);

@@ -1,8 +1,12 @@
 //! The migration task that fetches a shard, in copy passes or in chunks of a frozen copy.
 
+use super::fetcher::{Fetcher, Source};
+use super::window::{Place, Stage};
 use super::work::{Pause, Work};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesOrdered;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::{Ack, Command};
 use kv_machine::copy_passes::Position;
@@ -12,41 +16,13 @@ use kv_machine::query::Query;
 use kv_machine::quota::Usage;
 use kv_machine::wire::moves::{MoveReply, MoveRequest};
 use std::sync::Arc;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
+use world::Boxed;
+
+/// The answers that are being committed. Their commands are proposed in this order.
+type Commits = FuturesOrdered<Boxed<'static, Result<(), String>>>;
 
 impl Work {
-    /// Fetches the rows at a position. Returns the commands that store them: one or more.
-    async fn fetch(
-        &self,
-        shard: ShardId,
-        num: ConfigNum,
-        from: GroupId,
-        position: Position,
-    ) -> Result<Vec<Command>, String> {
-        let asked = plan::request(shard, position.clone(), self.mover.shared.level());
-        let request = asked.clone();
-        let answer = self.mover.peers.ask(self.me(), from, num, request).await;
-        if self.mover.is_lost(&answer, shard, from, num).await {
-            warn!(
-                group = self.mover.group,
-                shard, from, "its rows had arrived, and were lost with the majority of this group"
-            );
-            return Ok(vec![plan::salvage(shard, num, position)]);
-        }
-        let answer = answer?;
-        let said = match &answer {
-            MoveReply::Malformed => "its owner has not risen from feature level 2",
-            MoveReply::NotYet => "its owner has not entered the configuration",
-            MoveReply::Gone => "its owner does not have it",
-            MoveReply::Refused(why) => return Err(why.clone()),
-            _ => "its owner cannot send it now",
-        };
-        let commands = Some(plan::answered(&asked, num, answer));
-        commands
-            .filter(|all| !all.is_empty())
-            .ok_or_else(|| said.to_owned())
-    }
-
     /// Fetches a shard, and starts again at its position after each error.
     pub(super) async fn pull(self, shard: ShardId, num: ConfigNum, from: GroupId) {
         let work = Arc::new(self);
@@ -120,8 +96,7 @@ impl Work {
         ))
     }
 
-    /// Fetches rows until the shard is served, the next ones while the last ones are being
-    /// committed.
+    /// Fetches and commits rows until the shard is served.
     async fn pull_from(
         self: &Arc<Work>,
         shard: ShardId,
@@ -132,43 +107,79 @@ impl Work {
         if position == Position::default() {
             self.check_space_for_all(shard, num, from).await?;
         }
-        let fetch = |position| async move {
-            self.check_space(shard, 0)?;
-            self.fetch(shard, num, from, position).await
+        let source = Source {
+            work: self.clone(),
+            shard,
+            num,
+            from,
         };
-        let mut commands = fetch(position).await?;
-        loop {
-            let next = commands.last().and_then(plan::next_position);
-            let notification = commands.last().and_then(plan::arrival_notice);
-            let work = self.clone();
-            // In a Tokio task of its own: after the last rows the mover aborts this migration task,
-            // and the old owner must still be notified.
-            let installing = world::sync::spawn(async move {
-                // A command that overtakes another is refused, and so are all after it.
-                let proposed = commands.into_iter().map(|one| work.mover.propose(one));
-                let mut acks = join_all(proposed).await.into_iter();
-                let ack = acks
-                    .find(|ack| *ack != Ok(Ack::Done))
-                    .unwrap_or(Ok(Ack::Done))?;
-                if let Some(request) = notification.filter(|_| ack == Ack::Done) {
-                    let _ = work.mover.peers.ask(work.me(), from, num, request).await;
-                }
-                Ok::<Ack, String>(ack)
-            });
-            let fetched = match next.clone().filter(plan::may_ask_early) {
-                Some(next) => Some(fetch(next).await),
-                None => None,
-            };
-            match installing.await.map_err(|error| error.to_string())?? {
-                Ack::Done => {}
-                // The caller starts again at the present position.
-                Ack::Refused(reason) => return Err(reason),
+        let (fetcher, mut commits) = (Fetcher::new(source, position), Commits::new());
+        let notice = self.commit_all(shard, fetcher, &mut commits).await;
+        let work = self.clone();
+        // In a Tokio task of its own: after the last rows the mover aborts this migration task, and
+        // the old owner must still be notified.
+        let finishing = world::sync::spawn(async move {
+            while let Some(committed) = commits.next().await {
+                committed?;
             }
-            commands = match (fetched, next) {
-                (Some(fetched), _) => fetched?,
-                (None, Some(next)) => fetch(next).await?,
-                (None, None) => return Ok(()),
-            };
+            if let Some(request) = notice? {
+                let _ = work.mover.peers.ask(work.me(), from, num, request).await;
+            }
+            Ok::<(), String>(())
+        });
+        finishing.await.map_err(|error| error.to_string())?
+    }
+
+    /// Adds each answer to `commits` as soon as the window has a place for it. Returns after the
+    /// last one, with the notification for the old owner.
+    async fn commit_all(
+        self: &Arc<Work>,
+        shard: ShardId,
+        mut fetcher: Fetcher,
+        commits: &mut Commits,
+    ) -> Result<Option<MoveRequest>, String> {
+        loop {
+            while fetcher.has_answer()
+                && let Some(place) = self.windows.enter(Stage::Commit, commits.is_empty())
+                && let Some(commands) = fetcher.take_answer()
+            {
+                let next = commands.last().and_then(plan::next_position);
+                let notice = commands.last().and_then(plan::arrival_notice);
+                let is_full = next.as_ref().is_some_and(plan::may_ask_early);
+                if is_full {
+                    self.check_space(shard, 0)?;
+                }
+                commits.push_back(Box::pin(self.clone().commit(commands, place, is_full)));
+                if next.is_none() {
+                    return Ok(notice);
+                }
+            }
+            fetcher.request(commits.is_empty(), || self.check_space(shard, 0))?;
+            tokio::select! {
+                biased;
+                Some(committed) = commits.next() => committed?,
+                received = fetcher.receive() => received?,
+            }
         }
+    }
+
+    /// Commits the commands of one answer. The last of a copy pass is not `is_full`, so its time
+    /// says nothing about the window.
+    async fn commit(
+        self: Arc<Work>,
+        commands: Vec<Command>,
+        mut place: Place,
+        is_full: bool,
+    ) -> Result<(), String> {
+        // A command that overtakes another is refused, and so are all after it. The pull then
+        // starts again at the position of the shard.
+        let proposed = commands.into_iter().map(|one| self.mover.propose(one));
+        for ack in join_all(proposed).await {
+            if let Ack::Refused(reason) = ack? {
+                return Err(reason);
+            }
+        }
+        place.finish(is_full);
+        Ok(())
     }
 }

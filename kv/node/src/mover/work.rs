@@ -2,6 +2,7 @@
 
 use super::Mover;
 use super::peers::bounded;
+use super::window::Windows;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use futures_util::future::join_all;
@@ -44,6 +45,7 @@ pub(super) struct Work {
     pub(super) mover: Arc<Mover>,
     /// The bootstrap id of this group, if it has one.
     pub(super) uid: Option<u128>,
+    pub(super) windows: Windows,
 }
 
 impl Work {

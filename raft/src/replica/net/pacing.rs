@@ -3,7 +3,7 @@
 //!
 //! It only delays messages, and keeps their order. So no safety rule depends on it.
 
-use raft_protocol::{AppendVerdict, Index, Membership, Message, NodeId};
+use raft_protocol::{AppendVerdict, Index, Membership, Message, NodeId, OVERTAKES};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use world::clock::{Duration, Instant};
@@ -52,7 +52,9 @@ impl Pacing {
                 verdict: AppendVerdict::Matched { index },
                 ..
             } => follower.reached.0 = index,
-            Message::HeartbeatReply { round, .. } => follower.reached.1 = round,
+            Message::HeartbeatReply { round, .. } if round & OVERTAKES == 0 => {
+                follower.reached.1 = round;
+            }
             _ => {}
         }
         follower.owes.take_if(|_| follower.reached != before);
@@ -82,9 +84,14 @@ impl Pacing {
         let prompt = self.0.values().filter(|one| !one.is_spare);
         let late = prompt.filter_map(|one| Some(one.owes? + INTERVAL)).min();
         let follower = self.0.get_mut(&to)?;
-        // Anything else is awaited by the follower itself, such as the index for its reads.
-        let can_wait =
-            |one: &Message| matches!(one, Message::Append { .. } | Message::Heartbeat { .. });
+        // Anything else is awaited by the follower itself, such as the index for its reads. It
+        // takes along what was held before it, such as the entries that those reads need.
+        let can_wait = |one: &Message| {
+            matches!(
+                one,
+                Message::Append { .. } | Message::Heartbeat { .. } | Message::LeaseRequest { .. }
+            )
+        };
         let due = |sent| {
             let latest = sent + RELAXED;
             late.map_or(latest, |late| late.clamp(sent + INTERVAL, latest))
@@ -94,7 +101,9 @@ impl Pacing {
             due.filter(|_| follower.is_spare && bytes < BYTES && messages.iter().all(can_wait));
         if held.is_none() {
             follower.sent = Some(now);
-            follower.owes.get_or_insert(now);
+            if messages.iter().any(can_wait) {
+                follower.owes.get_or_insert(now);
+            }
         }
         held
     }
@@ -152,6 +161,29 @@ mod tests {
         assert_eq!(append(&mut pacing, 3, next), Some(start + RELAXED));
     }
 
+    fn read_index() -> [Message; 1] {
+        let (term, incarnation, id, index) = (1, 1, 1, Some(9));
+        [Message::ReadIndexReply {
+            term,
+            incarnation,
+            id,
+            index,
+        }]
+    }
+
+    #[test]
+    fn a_follower_owes_no_answer_to_a_read_index() {
+        let (mut pacing, start) = (Pacing::default(), world::clock::now());
+        pacing.lead(1, Some(&voters(3)));
+        for node in [2, 3] {
+            append(&mut pacing, node, start);
+            pacing.heard(node, &matched(1));
+        }
+        assert_eq!(pacing.held_until(2, &read_index(), 10, start), None);
+        let next = start + INTERVAL;
+        assert_eq!(append(&mut pacing, 3, next), Some(start + RELAXED));
+    }
+
     #[test]
     fn only_those_wait_that_a_majority_can_spare_and_a_late_one_becomes_such() {
         let members = voters(5);
@@ -165,13 +197,7 @@ mod tests {
             .into_iter()
             .for_each(|from| pacing.heard(from, &matched(9)));
         assert_eq!(held(&mut pacing, start + 4 * RELAXED), [2, 4]);
-        let (term, incarnation, id, index) = (1, 1, 1, Some(9));
-        let read = [Message::ReadIndexReply {
-            term,
-            incarnation,
-            id,
-            index,
-        }];
+        let read = read_index();
         assert_eq!(pacing.held_until(4, &read, 10, start + 4 * RELAXED), None);
 
         pacing.lead(1, None);

@@ -1,6 +1,9 @@
-//! Connections to the other members. Each has one for consensus messages, and one for snapshots,
-//! so that a snapshot never delays a heartbeat. A follower answers on its leader's connection.
+//! Connections to the other members. The first takes all consensus messages, in their order. The
+//! second takes snapshots, and copies of heartbeats while entries fill the first. A follower gets
+//! either entries or a snapshot, so its heartbeats wait for neither. It answers on the connection
+//! on which it has last heard its leader.
 
+use super::backlog::Backlog;
 use super::incoming::Incoming;
 use super::pacing::Pacing;
 use super::serving::take_mail;
@@ -26,12 +29,15 @@ pub(crate) struct Peers {
     peers: BTreeMap<NodeId, Peer>,
     /// Whether the log named this member's address when that was last looked at.
     registered: bool,
+    /// Whether this member led at the last flush.
+    leads: bool,
     pacing: Pacing,
 }
 
 struct Peer {
     consensus: Link,
-    bulk: Link,
+    second: Link,
+    backlog: Backlog,
     incoming: Incoming<WayBack>,
     outbox: Vec<Message>,
     outbox_bytes: usize,
@@ -43,6 +49,7 @@ impl Peers {
             registered: shared.members.is_registered(),
             shared,
             peers: BTreeMap::new(),
+            leads: false,
             pacing: Pacing::default(),
         };
         let others = peers.shared.members.others();
@@ -73,32 +80,31 @@ impl Peers {
         });
         let shared = &self.shared;
         for (node, address) in members {
-            self.peers.entry(*node).or_insert_with(|| {
-                let consensus = link(shared, *node, address);
+            let peer = self.peers.entry(*node).or_insert_with(|| {
+                let consensus = mail_link(shared, *node, address);
                 // Followers send each other nothing until their leader has failed. Their first
                 // requests for votes must not get lost then, so every pair of members keeps a
                 // connection.
                 consensus.keep();
-                let taker = shared.clone();
-                consensus.take_mail(Arc::new(move |peer, channel, body| {
-                    if channel == CHANNEL {
-                        take_mail(&taker, peer, &body);
-                    }
-                }));
                 Peer {
                     consensus,
-                    bulk: link(shared, *node, address),
+                    second: mail_link(shared, *node, address),
+                    backlog: Backlog::default(),
                     incoming: Incoming::default(),
                     outbox: Vec::new(),
                     outbox_bytes: 0,
                 }
             });
+            // Over a long distance, connecting takes most of an election timeout.
+            if self.leads && peer.consensus.is_connected() {
+                peer.second.connect();
+            }
         }
     }
 
     /// The connection for snapshots to a member.
     pub(crate) fn bulk(&self, to: NodeId) -> Option<Link> {
-        self.peers.get(&to).map(|peer| peer.bulk.clone())
+        self.peers.get(&to).map(|peer| peer.second.clone())
     }
 
     /// Whether there is a connection to a member. Its end shows that the member's process has
@@ -116,7 +122,7 @@ impl Peers {
         trace::promise(self.shared.site, envelope.to, &envelope.message);
         let bytes = envelope.message.size();
         if peer.outbox_bytes > 0 && peer.outbox_bytes + bytes > BATCH_BYTES {
-            send(&self.shared, envelope.to, peer, false, &mut None);
+            send(&self.shared, envelope.to, peer, false, &mut None, now());
         }
         peer.outbox_bytes += bytes;
         peer.outbox.push(envelope.message);
@@ -130,11 +136,15 @@ impl Peers {
     /// Takes in a message of a member.
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message) {
         self.pacing.heard(from, message);
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.backlog.heard(message, now);
+        }
     }
 
     /// Sends the collected messages: usually one batch per peer. Those to followers that a majority
     /// of the `led` members can spare may wait. Returns when they are due.
     pub(crate) fn flush(&mut self, led: Option<&Membership>, now: Instant) -> Option<Instant> {
+        self.leads = led.is_some();
         self.pacing.lead(self.shared.options.node, led);
         let (mut last, mut due) = (None, None::<Instant>);
         let waiting = self
@@ -153,11 +163,22 @@ impl Peers {
                     world::mark!("append: it waits for the next batch to a spare follower");
                     due = Some(due.map_or(until, |due| due.min(until)));
                 }
-                None => send(&self.shared, *to, peer, led.is_none(), &mut last),
+                None => send(&self.shared, *to, peer, led.is_none(), &mut last, now),
             }
         }
         due
     }
+}
+
+/// A link to a member that takes in the messages that come back on it.
+fn mail_link(shared: &Arc<Shared>, to: NodeId, address: &str) -> Link {
+    let (link, taker) = (link(shared, to, address), shared.clone());
+    link.take_mail(Arc::new(move |peer, channel, body| {
+        if channel == CHANNEL {
+            take_mail(&taker, peer, &body);
+        }
+    }));
+    link
 }
 
 /// Messages, an echo, and their batch.
@@ -166,7 +187,14 @@ type Encoded = (Vec<Message>, Option<u64>, Bytes);
 /// Sends a peer its collected messages. If the connection's queue is full, they are dropped: the
 /// consensus core repeats what matters. Followers that keep up get the same, so `last` is used
 /// again. For that a leader `echoes` no clocks.
-fn send(shared: &Shared, to: NodeId, peer: &mut Peer, echoes: bool, last: &mut Option<Encoded>) {
+fn send(
+    shared: &Shared,
+    to: NodeId,
+    peer: &mut Peer,
+    echoes: bool,
+    last: &mut Option<Encoded>,
+    now: Instant,
+) {
     peer.outbox_bytes = 0;
     let messages = std::mem::take(&mut peer.outbox);
     let count = messages.len() as u64;
@@ -174,21 +202,30 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, echoes: bool, last: &mut O
     let answers = |one: &_| {
         matches!(
             one,
-            Message::AppendReply { .. } | Message::HeartbeatReply { .. }
+            Message::AppendReply { .. }
+                | Message::HeartbeatReply { .. }
+                | Message::LeaseGrant { .. }
         )
     };
     let goes_back = messages.iter().any(answers);
     let echo_ms = echoes.then(|| shared.clocks.last_of(to)).flatten();
+    let sender = || Sender {
+        short: shared.short_disk(now),
+        unix_ms: u64::try_from(world::clock::unix_ms()).ok(),
+        echo_ms,
+        capacity: shared.space.capacity(),
+        pulse: Some(shared.vitals.own()),
+    };
+    let copies = peer.backlog.sent(&messages, now);
+    // A leader that cannot send entries must not keep its followers from an election.
+    if !copies.is_empty() && peer.consensus.is_connected() {
+        world::mark!("mail: a copy overtakes the entries of a full connection");
+        peer.second
+            .mail(CHANNEL, encode_messages(&copies, sender()));
+    }
     last.take_if(|(sent, echoed, _)| *echoed != echo_ms || *sent != messages);
     let (.., batch) = last.get_or_insert_with(|| {
-        let sender = Sender {
-            short: shared.short_disk(now()),
-            unix_ms: u64::try_from(world::clock::unix_ms()).ok(),
-            echo_ms,
-            capacity: shared.space.capacity(),
-            pulse: Some(shared.vitals.own()),
-        };
-        let batch = encode_messages(&messages, sender);
+        let batch = encode_messages(&messages, sender());
         (messages, echo_ms, batch)
     });
     let went_back = goes_back && peer.incoming.latest().mail(CHANNEL, batch.clone());

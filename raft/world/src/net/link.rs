@@ -227,6 +227,18 @@ impl Link {
         }
     }
 
+    /// Starts to connect, unless there is a connection. Unlike after [`Link::keep`], the link does
+    /// not connect again by itself, and seldom pings. Must be called inside a runtime.
+    pub fn connect(&self) {
+        self.want(&mut self.shared().lock());
+    }
+
+    fn want(&self, state: &mut State) {
+        if state.peer.is_none() && !std::mem::replace(&mut state.wanted, true) {
+            self.wake_task(state);
+        }
+    }
+
     /// Hands the server's mail to `sink` from now on. Without one, it is dropped. Only the first
     /// call counts.
     pub fn take_mail(&self, sink: MailSink) {
@@ -244,10 +256,7 @@ impl Link {
         let weight = self.weight(&body);
         let mut state = shared.lock();
         if state.peer.is_none() {
-            if !state.wanted {
-                state.wanted = true;
-                self.wake_task(&mut state);
-            }
+            self.want(&mut state);
             return false;
         }
         let Ok(permit) = shared.space.try_acquire_many(weight) else {

@@ -52,7 +52,7 @@ pub(super) struct State {
     pub(super) peer: Option<Arc<Hello>>,
     /// Counts connections, so that a delayed frame is not sent on a later one.
     pub(super) connection: u64,
-    /// Mail was offered while there was no connection, so one is wanted.
+    /// There is no connection, and one is wanted: for mail that was offered, or in advance.
     pub(super) wanted: bool,
     /// A connection is wanted at all times.
     pub(super) kept: bool,

@@ -120,7 +120,8 @@ pub struct Limits {
     /// request or a reply may have as many.
     pub large_memory: usize,
     /// Time for a frame to arrive completely once its first byte is here. A tenth of it while
-    /// others wait for the memory that the frame takes.
+    /// others wait for the memory that the frame takes. For a member of the server's own group, it
+    /// is the time in which any further byte has to arrive.
     pub frame_timeout: Duration,
     /// Time for a new connection to send its hello.
     pub hello_timeout: Duration,

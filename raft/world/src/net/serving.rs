@@ -11,6 +11,7 @@ use super::drain::Drain;
 use super::frame::{Frame, FrameError, Head, Kind};
 use super::heartbeat::{TICKS, Ticker};
 use super::inject::{self, FrameInfo, Verdict};
+use super::slots::PeerKind;
 use super::wire::{Wire, WireError};
 use super::{Hello, Limits, Service, WayBack};
 use crate::clock::{Duration, Instant, now};
@@ -371,8 +372,12 @@ impl Serving {
             return Err(WireError::LoggedOut);
         }
         let full = self.is_full() || self.starved;
-        self.check_pace(at, full)?;
         let (heard, took) = self.wire.take_signs_of_life();
+        // A long entry may need any time on a slow link, and its group cannot go on without it.
+        if heard && PeerKind::of(&self.peer, &self.own) == PeerKind::Member {
+            self.wire.restart_partial(at);
+        }
+        self.check_pace(at, full)?;
         if !heard && !took {
             self.wire.release_buffers();
         }

@@ -308,7 +308,10 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
         MoveRequest::Pull { shard, from } => pull(*shard, from, BASELINE),
         MoveRequest::PullAt { shard, from, level } => pull(*shard, from, *level),
         MoveRequest::Copy { shard, from } => copy(*shard, from, 3),
-        MoveRequest::CopyAt { shard, from, level } => copy(*shard, from, *level),
+        MoveRequest::CopyAt { shard, from, level }
+        | MoveRequest::CopyOn {
+            shard, from, level, ..
+        } => copy(*shard, from, *level),
         MoveRequest::Installed { shards } => Step::Query(Query::Installed {
             shards: shards.clone(),
             num,
@@ -363,7 +366,10 @@ pub fn answered(asked: &MoveRequest, num: ConfigNum, answer: MoveReply) -> Vec<C
             let delta = Box::new(delta);
             vec![Command::Update { shard, num, delta }]
         }
-        (&MoveRequest::CopyAt { shard, .. }, MoveReply::Deltas(deltas)) => {
+        (
+            &(MoveRequest::CopyAt { shard, .. } | MoveRequest::CopyOn { shard, .. }),
+            MoveReply::Deltas(deltas),
+        ) => {
             let update = |delta| Command::Update { shard, num, delta };
             deltas.into_iter().map(Box::new).map(update).collect()
         }

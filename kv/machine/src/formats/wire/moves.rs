@@ -86,12 +86,28 @@ pub enum MoveRequest {
         /// The feature level of the group that asks.
         level: u32,
     },
+    /// The new owner, from level 6 on, asks for the rows of a copy pass that follow the last answer
+    /// of a stream. So it can ask again before that answer has arrived. The request neither ends a
+    /// pass nor freezes the shard.
+    CopyOn {
+        /// The shard.
+        shard: ShardId,
+        /// Where the rows begin, if the old owner does not know the stream.
+        from: Position,
+        /// The feature level of the group that asks.
+        level: u32,
+        /// A random number that names the stream.
+        stream: u64,
+    },
 }
 
 impl MoveRequest {
     /// Whether it asks for rows of a copy pass.
     pub fn is_copy(&self) -> bool {
-        matches!(self, MoveRequest::Copy { .. } | MoveRequest::CopyAt { .. })
+        matches!(
+            self,
+            MoveRequest::Copy { .. } | MoveRequest::CopyAt { .. } | MoveRequest::CopyOn { .. }
+        )
     }
 }
 
@@ -120,7 +136,8 @@ pub enum MoveReply {
     Size(u64),
     /// To Copy: rows.
     Delta(Delta),
-    /// To CopyAt: rows for several commands, of which each continues the one before.
+    /// To CopyAt and CopyOn: rows for several commands, of which each continues the one before. A
+    /// stream that has ended has none.
     Deltas(Vec<Delta>),
 }
 
