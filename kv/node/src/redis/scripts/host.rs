@@ -20,6 +20,7 @@ use world::rng::Rng;
 /// Growth from which a script is heavy, bytes.
 const MUCH: usize = 8 << 20;
 const NOT_AT_A_LEADER: &str = "a leader does not run such a script";
+const SPECULATING: &str = "a page is not fetched yet";
 
 pub(super) struct Host<'a, 'source> {
     pub(super) keys: &'a mut Workspace<'source>,
@@ -73,6 +74,10 @@ impl Host<'_, '_> {
 
     /// The reply to a command that is denied. Only its own server logs that.
     fn deny(&self, denial: Denial) -> Result<Reply, String> {
+        // A made-up reply may have led the script here, so nothing is recorded.
+        if self.keys.is_speculating() {
+            return Err(SPECULATING.into());
+        }
         let reply = denial.reply(self.rights);
         self.denied.get_or_init(|| denial);
         (!self.limits.is_light)
@@ -86,6 +91,10 @@ impl Host<'_, '_> {
         remote: Remote,
         request: &[Bytes],
     ) -> Result<Reply, String> {
+        // A made-up reply may have led the script here, so nothing is recorded.
+        if self.keys.is_speculating() {
+            return Err(SPECULATING.into());
+        }
         if row.has("write") && !self.writes {
             return Ok(only_reads());
         }
@@ -199,7 +208,7 @@ impl Host<'_, '_> {
         self.judge_size()?;
         self.keys.allow_for(&op);
         self.keys.adds |= op.grows() && !op.only_moves();
-        Ok(op.execute(self.keys)?.at(self.unix_us / 1000))
+        Ok(self.keys.run_for_script(&op)?.at(self.unix_us / 1000))
     }
 }
 

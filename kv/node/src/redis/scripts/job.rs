@@ -7,8 +7,9 @@ use ctrler_client::users::Right;
 use kv_engine::route::Kind;
 use kv_engine::{Allowance, Job, JobResult};
 use kv_redis::database;
+use kv_redis::table::{AllKeys, Remote};
 use kv_script::Limits;
-use kv_wire::api::{MAX_BATCH_BYTES, Outcome};
+use kv_wire::api::{MAX_BATCH_BYTES, Op, Outcome};
 use kv_wire::capacity::are_many;
 use kv_wire::execute::failed;
 use kv_wire::slot;
@@ -148,6 +149,29 @@ impl Job for Program {
                 Some(xxh3_64_with_seed(&first, function))
             }
             _ => None,
+        })
+    }
+
+    fn may_only_read(&self) -> bool {
+        self.steps.iter().all(|step| match step {
+            Step::Op(op) => matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. }),
+            Step::Keyless(asked) => !matches!(
+                asked.remote,
+                Remote::AllKeys(AllKeys::Flush | AllKeys::FlushDatabase | AllKeys::Swap)
+            ),
+            Step::Script { .. } | Step::Reply(_) => true,
+            Step::Library(..) | Step::Share(_) => false,
+        })
+    }
+
+    fn script_id(&self) -> Option<u64> {
+        self.steps.iter().fold(None, |id, step| match step {
+            Step::Script { invocation, .. } => {
+                let code = xxh3_64_with_seed(invocation.code.digest.as_bytes(), id.unwrap_or(0));
+                let function = invocation.function.as_deref().unwrap_or("");
+                Some(xxh3_64_with_seed(function.as_bytes(), code))
+            }
+            _ => id,
         })
     }
 
