@@ -12,7 +12,8 @@
 //!
 //! - `read`, `write` and `shards` send requests to single shards or groups.
 //! - `compute` and `locked` run transactions. Both use `coordinator` for two-phase locking.
-//! - `unlocked` reads keys of several groups optimistically, without locks.
+//! - `unlocked` reads keys of several groups optimistically, without locks. `key_search` does so
+//!   for scripts, whose keys are not known in advance.
 //! - `lock_queue` and `places` wait for keys that other transactions have locked.
 //! - `reader` and `fanout` follow *feeds*, the shards' queues of events, for Pub/Sub, client-side
 //!   caching and the Rust client's watches. These are unrelated to `WATCH`.
@@ -23,6 +24,7 @@ mod compute;
 mod coordinator;
 mod fanout;
 mod held;
+mod key_search;
 mod lock_queue;
 mod lock_times;
 mod locked;
@@ -42,6 +44,7 @@ mod write;
 pub use compute::{Computation, Options};
 pub(crate) use coordinator::channels;
 pub use fanout::{Attempt, Fanout};
+pub(crate) use key_search::MAX_SCOUTED_KEYS;
 pub(crate) use lock_queue::BlockedKeys;
 pub use lock_queue::{BatchWaiter, WaitPolicy};
 pub use locked::LockedKeys;
@@ -272,6 +275,12 @@ impl Cluster {
     /// The memory account of the process.
     pub fn account(&self) -> &Account {
         &self.inner.account
+    }
+
+    /// Whether this process is a server that was given a zone, so that its requests may cross
+    /// zones.
+    pub(crate) fn has_zone(&self) -> bool {
+        self.inner.router.has_zone()
     }
 
     /// The admission control of the process.

@@ -65,6 +65,17 @@ pub trait Job: Send + Sync {
         None
     }
 
+    /// Whether the job may turn out to change nothing, and so to need no locks.
+    fn may_only_read(&self) -> bool {
+        false
+    }
+
+    /// An id that is equal for jobs with the same scripts, whatever their keys are. The server
+    /// learns by it which jobs write. `None`: the job has no script.
+    fn script_id(&self) -> Option<u64> {
+        None
+    }
+
     /// The job's command, if that is a [pop](crate::pops) of a client of this server.
     fn pop(&self) -> Option<&Words> {
         None
@@ -130,6 +141,12 @@ impl Job for PlainJob {
             false => workspace.run_write_within(&self.ops, &fits),
         };
         (outcomes, Vec::new())
+    }
+
+    fn may_only_read(&self) -> bool {
+        let reads = |op: &Op| matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. });
+        // A small read becomes a job only after it has failed without locks.
+        self.budget.is_none() && self.ops.iter().all(reads) && self.is_large()
     }
 
     fn pop(&self) -> Option<&Words> {

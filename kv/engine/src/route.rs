@@ -24,9 +24,9 @@ pub enum Route {
     /// In a request of its own, which is sent once it is first in the lock queue of its keys.
     InTurn,
     /// Optimistically, for work that only reads: the keys are read without locks, and the result
-    /// counts if a second read finds them unchanged.
+    /// counts if a second read finds them unchanged. A job takes it if it is expected only to read.
     Unlocked,
-    /// As a [job](crate::Job). The job is then routed by itself, on the six routes below.
+    /// As a [job](crate::Job). The job is then routed by itself, on `Unlocked` or the routes below.
     Job,
     /// Optimistically at the group's leader, which executes the job on its rows. The effects are
     /// then validated and committed in a shared entry.
@@ -92,7 +92,7 @@ pub struct WorkShape {
     pub span: Span,
     /// The work is too large for one log entry, or such an entry would delay others too long.
     pub is_large: bool,
-    /// The work is a transaction that changes nothing.
+    /// The work is a transaction that changes nothing, or a job that is expected to change nothing.
     pub only_reads: bool,
 }
 
@@ -105,6 +105,10 @@ impl WorkShape {
             is_large: false,
             only_reads: false,
         }
+    }
+
+    fn is_job(self) -> bool {
+        matches!(self.kind, Kind::Script | Kind::Job)
     }
 
     fn is_read(self) -> bool {
@@ -151,6 +155,8 @@ pub enum RetryReason {
     Long,
     /// A key has changed since it was read.
     Changed,
+    /// A job that was expected only to read has changed a key, or has depended on the time.
+    NeedsLocks,
     /// A write had become a job because of a lock, and can return to the shared entries.
     Free,
     /// The group's feature level is too low.
@@ -173,17 +179,21 @@ impl From<Obstacle> for RetryReason {
 /// Chooses the first route of some work.
 pub fn route(work: WorkShape, view: SenderView) -> Route {
     let is_staged_read = work.is_large && view.has_sessions;
-    let may_read_unlocked = view.has_sessions && !view.is_contended;
+    let may_read_unlocked = (view.has_sessions || work.span == Span::Shard) && !view.is_contended;
+    let suits_leader = work.kind == Kind::Script
+        && work.span != Span::Groups
+        && !(work.is_large || view.is_contended);
     match (work.kind, work.span) {
         // The first arm that matches wins. Jobs come first, then reads, then writes.
+        _ if suits_leader => Route::Leader,
+        (Kind::Script | Kind::Job, _) if work.only_reads => Route::Unlocked,
         (Kind::Script | Kind::Job, _) if work.is_large => Route::Staged,
         (Kind::Script | Kind::Job, _) if view.is_contended => batch_route(view),
-        (Kind::Script, Span::Shard | Span::Group) => Route::Leader,
         (Kind::Script | Kind::Job, _) => Route::Attempt,
         (Kind::Versions, _) if view.has_sessions => Route::Parts,
         (_, Span::Shard) if work.is_read() && !is_staged_read => Route::Alone,
         _ if work.is_read() => coordinated_read(work, view),
-        (_, Span::Groups) if work.only_reads && may_read_unlocked => Route::Unlocked,
+        _ if work.only_reads && may_read_unlocked => Route::Unlocked,
         _ if work.is_large => Route::Staged,
         (Kind::Program, _) | (_, Span::Groups) => Route::Job,
         _ if view.is_contended => Route::Job,
@@ -231,6 +241,13 @@ pub fn next(tried: Route, reason: RetryReason, work: WorkShape, view: SenderView
         _ if work.is_read() => return None,
         // Writes and jobs.
         (Unlocked, _) if work.is_large => Staged,
+        (Unlocked, RetryReason::Changed | RetryReason::Locked(_)) if work.is_job() => {
+            batch_route(view)
+        }
+        (Unlocked, _) if work.is_job() && view.is_contended => batch_route(view),
+        (Unlocked, _) if work.is_job() => Attempt,
+        // Within one group, a single log entry is cheaper than locks.
+        (Unlocked, _) if work.span != Span::Groups && work.kind != Kind::Program => Alone,
         (Unlocked, _) => Job,
         (Shared | Leader, RetryReason::Unreached) => tried,
         // Without a session, the write goes alone, and waits in the leader's lock queue.
@@ -241,6 +258,7 @@ pub fn next(tried: Route, reason: RetryReason, work: WorkShape, view: SenderView
         (Leader | Attempt, RetryReason::Locked(_) | RetryReason::Met | RetryReason::Changed) => {
             batch_route(view)
         }
+        (Leader, RetryReason::Split | RetryReason::Heavy) if work.only_reads => Unlocked,
         (Leader, _) => Attempt,
         (BatchLeader | LocalBatch | Blocked(_), RetryReason::Blocked(shard)) => Blocked(shard),
         (BatchLeader | LocalBatch | Blocked(_), RetryReason::Heavy) => Heavy,

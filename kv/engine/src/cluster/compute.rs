@@ -18,7 +18,7 @@ use super::Cluster;
 use super::coordinator::Coordinator;
 use super::lock_queue::WaitPolicy;
 use super::memory::TxnMemory;
-use super::shard_reads::{Prefetch, unexpected};
+use super::shard_reads::unexpected;
 use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
 use bytes::Bytes;
@@ -29,13 +29,13 @@ use kv_wire::capacity::are_many;
 use kv_wire::slot;
 use kv_wire::step::StepReply;
 use kv_wire::txn::workspace::{MissingData, TOO_MUCH, Workspace};
-use kv_wire::txn::{Call, Claim, Claims, Fetch, MAX_FETCH, MAX_SHARDS};
+use kv_wire::txn::{Call, Claim, Claims, Fetch, MAX_FETCH};
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
-use world::clock::{Duration, Instant, now, timeout};
+use world::clock::{Instant, now, timeout};
 use world::random::random_u64;
 use world::sync::{apart, aside};
 
@@ -48,10 +48,6 @@ pub(super) const THREADS: usize = 8;
 const FETCH_REQUESTS: usize = 64;
 /// The most pages that those requests name together. A group's other keys wait while it reads them.
 const FETCH_PAGES: usize = 4 * MAX_FETCH;
-/// The longest time that [`Cluster::scout`] spends on finding keys without locks.
-const SCOUT_TIME: Duration = Duration::from_millis(100);
-/// [`Cluster::scout`] adds keys to a transaction only while that has at most this many in all.
-const MAX_SCOUTED_KEYS: usize = 256;
 
 /// A function that executes commands on a workspace. It may be executed any number of times, and
 /// only the last execution counts.
@@ -87,6 +83,8 @@ pub struct Options {
     pub is_copier: bool,
     /// What the transaction does when others have locked its keys.
     pub wait_policy: WaitPolicy,
+    /// The workspace of an execution without locks. Its pages are reused for unchanged keys.
+    pub scouted: Option<Box<Workspace<'static>>>,
 }
 
 /// The result of executing a computation on one read of its keys.
@@ -259,72 +257,6 @@ impl Cluster {
         }
     }
 
-    /// Adds to `claims` the undeclared keys that a computation would use now, by executing it
-    /// without locks. `others` is the template for the claim of a further shard.
-    ///
-    /// Each key that is found here saves the log entry that would lock it later. This is only an
-    /// optimisation, so it takes little time, and ignores errors.
-    pub(crate) async fn scout<T: Send + 'static>(
-        &self,
-        claims: &mut Claims,
-        others: &Claim,
-        job: &Computation<T>,
-    ) {
-        self.scout_erased(claims, others, &erased(job)).await;
-    }
-
-    async fn scout_erased(
-        &self,
-        claims: &mut Claims,
-        others: &Claim,
-        job: &Computation<ErasedResult>,
-    ) {
-        let cluster = self.with_timeout(SCOUT_TIME.min(self.timeout / 4));
-        let (txn_deadline, value_bytes) = (
-            TxnDeadline::new(cluster.timeout),
-            Threshold::ShortValues.get() as u64,
-        );
-        let (mut new, mut workspace) = (claims.clone(), self.empty_workspace());
-        let search = async {
-            let shards = cluster.shards().await.ok()?;
-            for _ in 0..Threshold::FewSearches.get() {
-                let shard_reads = cluster.read_all_shards(&new, value_bytes).await.ok()?;
-                let (more, mut memory) = cluster
-                    .load(None, &new, shard_reads, Prefetch::Blocks, &txn_deadline)
-                    .await
-                    .ok()??;
-                workspace.extend(more);
-                // `true`: a script may compute for long, so it runs on another thread.
-                let ExecutionResult::MissingKeys(keys) = cluster
-                    .run_job(&mut workspace, &mut memory, job, true, &txn_deadline)
-                    .await
-                    .ok()?
-                else {
-                    break;
-                };
-                let (mut all_claims, mut next) = (claims.clone(), Claims::new());
-                // `true` below: the value of each new key is fetched.
-                for key in keys {
-                    for claims in [&mut all_claims, &mut next] {
-                        let claim = claims.entry(slot::shard(&key, shards));
-                        claim
-                            .or_insert_with(|| others.clone())
-                            .keys
-                            .insert(key.clone(), true);
-                    }
-                }
-                // The keys were read at different moments, which may make a script ask for
-                // nonsense.
-                let keys: usize = all_claims.values().map(|claim| claim.keys.len()).sum();
-                (keys <= MAX_SCOUTED_KEYS && all_claims.len() <= MAX_SHARDS).then_some(())?;
-                world::mark!("txn: it finds further keys before it takes locks");
-                (*claims, new) = (all_claims, next);
-            }
-            Some(())
-        };
-        let _ = timeout(cluster.timeout, search).await;
-    }
-
     /// Executes a computation under the locks of all keys that it uses, and commits its changes. It
     /// begins with the keys in `claims`, and locks further ones as the computation needs them.
     pub async fn transact<T: Send + 'static>(
@@ -367,6 +299,7 @@ impl Cluster {
             blocks,
             wait_policy,
             is_copier,
+            scouted,
             ..
         }: Options,
         txn_deadline: Arc<TxnDeadline>,
@@ -381,7 +314,8 @@ impl Cluster {
         let mut searches = 0;
         let attempts = async {
             let shards = self.shards().await?;
-            let (mut widened, mut earlier) = (None, self.empty_workspace());
+            let mut earlier = scouted.map_or_else(|| self.empty_workspace(), |scouted| *scouted);
+            let mut widened = None;
             loop {
                 let (mut clean, mut memory) = match widened.take() {
                     // A script may derive key names from the wall-clock time. If the time changed

@@ -197,9 +197,7 @@ impl Cluster {
     ) -> Result<(ShardReads, bool), Failure> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (shard, claim) in claims {
-            // A claim that needs the wall-clock time is read by itself, as if its group were
-            // unknown.
-            let group = self.group_of(*shard).filter(|_| !claim.dated);
+            let group = self.group_of(*shard);
             groups.entry(group).or_default().push((*shard, claim));
         }
         let (mut shard_reads, mut requests) = (ShardReads::new(), 0);

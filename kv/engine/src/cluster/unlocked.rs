@@ -218,7 +218,7 @@ fn release_if_no_result<T>(fits: &ReplyFits, result: Option<T>) -> Option<T> {
 
 /// The versions of all keys. If two reads find the same versions, all keys had them at one moment
 /// between the reads.
-fn versions(shard_reads: &ShardReads) -> Vec<u64> {
+pub(super) fn versions(shard_reads: &ShardReads) -> Vec<u64> {
     let states = shard_reads
         .values()
         .flat_map(|shard_read| &shard_read.key_states);

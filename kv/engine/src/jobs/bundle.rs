@@ -36,7 +36,7 @@ const HEAVY_BUFFERS: usize = 6;
 
 /// No further job of a batch begins after this long. So the batch commits long before the deadlines
 /// of its jobs, and the next batch leaves out those whose clients have gone meanwhile.
-const TIME_SLICE: Duration = Duration::from_millis(100);
+pub(super) const TIME_SLICE: Duration = Duration::from_millis(100);
 
 /// Jobs that get one report: those of a forwarded request, or consecutive ones of a connection.
 #[derive(Clone)]

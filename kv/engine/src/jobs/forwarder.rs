@@ -186,6 +186,10 @@ impl BatchSender for Sender {
     type Destination = Destination;
     type Item = Item;
 
+    fn overlaps(&self) -> bool {
+        self.cluster.has_zone()
+    }
+
     fn fit(&self, _: Destination, items: &VecDeque<Item>) -> usize {
         let mut load = BatchLoad::default();
         items

@@ -7,6 +7,8 @@
 //! second as a *leader hint*, and jobs on such keys skip the attempt. A job that cannot be
 //! forwarded joins a batch of its own server.
 //!
+//! A job that may only read is first executed without locks, in `unlocked.rs`.
+//!
 //! The engine makes a [`JobSequence`] of a connection's consecutive jobs, and executes it. A
 //! contended job then passes these files:
 //!
@@ -28,6 +30,7 @@ mod queue;
 mod splitting;
 mod transact;
 mod txn_batch;
+mod unlocked;
 
 pub use batch_leader::{BatchLeaderQueue, SenderTimes};
 pub(crate) use leader_hints::AttemptGuard;
@@ -57,7 +60,7 @@ use std::sync::Arc;
 use transact::{Transactor, TxnParameters};
 use world::admission::{Permit, Work};
 use world::clock::{Instant, now};
-use world::sync::apart;
+use world::sync::{apart, lock};
 
 /// The state that all jobs of one server share.
 pub(crate) struct Jobs {
@@ -84,6 +87,8 @@ pub(crate) struct JobSequence<'a> {
     batch_leader: BatchLeader,
     /// The jobs are known or expected to conflict, so they make no optimistic attempt.
     is_contended: bool,
+    /// How many of the first jobs are expected only to read, on keys that are not contended.
+    readers: usize,
     /// Why the attempt at the group's leader has failed, if a burst has already made it.
     pub(crate) retry_reason: Option<RetryReason>,
     /// How often a batch has left the first job out, and only told it to come again.
@@ -185,7 +190,7 @@ impl Jobs {
         let (mut batch_leader, has_hint, is_across) = locate(&first);
         let (mut any_contended, is_script) =
             (is_contended || has_hint, first.job.kind() == Kind::Script);
-        let shape = WorkShape {
+        let mut shape = WorkShape {
             is_large: is_large(&first),
             ..WorkShape::new(
                 if is_script { Kind::Script } else { Kind::Job },
@@ -220,6 +225,13 @@ impl Jobs {
         }
         // A batch without locks would run into the same lock that has stopped the first job.
         batch_leader.locks |= is_contended;
+        let is_reader = |plan: &&Arc<Plan>| {
+            !is_contended
+                && learned.expects_only_reads(&*plan.job)
+                && !self.has_leader_hint(&plan.keys)
+        };
+        let readers = plans.iter().take_while(is_reader).count();
+        shape.only_reads = readers > 0;
         JobSequence {
             jobs: self,
             plans,
@@ -227,6 +239,7 @@ impl Jobs {
             shape,
             batch_leader,
             is_contended: any_contended,
+            readers,
             retry_reason: None,
             misses: 0,
             with_source: false,
@@ -267,6 +280,7 @@ impl RoutedTask for JobSequence<'_> {
         self.check_admission(route).await?;
         let queue_kind = match route {
             Route::Leader => return self.at_leader(retry_reason).await,
+            Route::Unlocked => return Box::pin(self.unlocked()).await,
             Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
             Route::Blocked(shard) => QueueKind::Blocked(
                 self.jobs
@@ -383,6 +397,10 @@ impl JobSequence<'_> {
         let run = async move {
             let Transactor { learned, .. } = &queues.transactor;
             let outcomes = queues.transactor.alone(&plan, &parameters).await;
+            if outcomes.is_ok() {
+                let last = lock(&plan.last);
+                learned.note_execution(&*plan.job, last.has_changed || last.shows_time);
+            }
             match &outcomes {
                 Ok(_) if !is_large => learned.learn(&plan),
                 Err(Failure::Unavailable(_) | Failure::Unknown(..)) => learned.forget(&plan),

@@ -3,6 +3,8 @@
 //! A script may use keys that it does not name, and each one that is found late costs another log
 //! entry to lock it. So the server learns the *access pattern* of similar jobs, and adds its keys
 //! to the [`Plan`] of the next one. Learned keys are guesses, and no result depends on them.
+//!
+//! The server also learns which scripts need locks, so that those are not tried without.
 
 use crate::job::Job;
 use bytes::Bytes;
@@ -21,6 +23,8 @@ const MAX_PATTERN_KEYS: usize = 64;
 const MAX_PATTERN_BYTES: usize = 2048;
 /// A job that names more keys than this is given no learned ones: it may be at a limit.
 const FEW_KEYS: usize = 1024;
+/// A script takes locks at once, until so many executions in a row have not needed them.
+const CALLS_UNTIL_UNLOCKED: u8 = 8;
 /// Most keys of a transaction batch. A key counts once for each job that has it.
 const MAX_BATCH_KEYS: usize = 4096;
 
@@ -31,8 +35,8 @@ pub(super) struct Plan {
     pub(super) keys: Vec<Bytes>,
     /// How many of `keys` the job names.
     named: usize,
-    /// Jobs like this one tend to need different keys in each execution.
-    pub(super) has_varying_keys: bool,
+    /// How many keys the last job like this one has needed, and the job before it has not.
+    pub(super) varying_keys: usize,
     pub(super) bytes: usize,
     pub(super) last: Mutex<LastExecution>,
 }
@@ -40,8 +44,10 @@ pub(super) struct Plan {
 /// What the last execution of a job has shown.
 #[derive(Default)]
 pub(super) struct LastExecution {
-    /// The keys that the job has used under locks, if it may use keys that it does not name.
+    /// The keys that the job has used, if it may use keys that it does not name.
     pub(super) used: Vec<Bytes>,
+    /// An execution without locks has just found those keys, so no further one has to.
+    pub(super) is_scouted: bool,
     /// The job has read the wall clock.
     pub(super) shows_time: bool,
     /// The job's batch has changed one of its keys. A batch without locks sets this if it has
@@ -56,7 +62,7 @@ impl Plan {
             job,
             keys: Vec::new(),
             named: 0,
-            has_varying_keys: false,
+            varying_keys: 0,
             bytes: 0,
             last: Mutex::default(),
         }
@@ -82,12 +88,21 @@ struct AccessPattern {
     steady: Vec<Bytes>,
 }
 
-/// The access patterns that a server has learned, by [`Job::pattern_id`].
-pub(super) struct LearnedPatterns(Mutex<LruCache<u64, AccessPattern>>);
+/// What a server has learned about scripts.
+pub(super) struct LearnedPatterns {
+    /// By [`Job::pattern_id`].
+    patterns: Mutex<LruCache<u64, AccessPattern>>,
+    /// By [`Job::script_id`], the scripts that have lately written or read the clock. Each has the
+    /// number of executions without either, after which it is tried without locks again.
+    lockers: Mutex<LruCache<u64, u8>>,
+}
 
 impl Default for LearnedPatterns {
     fn default() -> LearnedPatterns {
-        LearnedPatterns(LruCache::sparse(MAX_PATTERNS).into())
+        LearnedPatterns {
+            patterns: LruCache::sparse(MAX_PATTERNS).into(),
+            lockers: LruCache::sparse(MAX_PATTERNS).into(),
+        }
     }
 }
 
@@ -96,18 +111,18 @@ impl LearnedPatterns {
     pub(super) fn plan(&self, job: Arc<dyn Job>, shards: u32) -> Arc<Plan> {
         let claims = job.claims(shards, &Claim::default()).into_values();
         let mut keys = Vec::from_iter(claims.flat_map(|claim| claim.keys.into_keys()));
-        let (named, mut has_varying_keys) = (keys.len(), false);
+        let (named, mut varying_keys) = (keys.len(), 0);
         if let Some(pattern_id) = job.pattern_id().filter(|_| named <= FEW_KEYS)
-            && let Some(AccessPattern { last, steady }) = lock(&self.0).get(&pattern_id)
+            && let Some(AccessPattern { last, steady }) = lock(&self.patterns).get(&pattern_id)
         {
             let learned = Vec::from_iter(steady.iter().filter(|key| !keys.contains(key)).cloned());
             keys.extend(learned);
-            has_varying_keys = last.len() > steady.len();
+            varying_keys = last.len() - steady.len();
         }
         Arc::new(Plan {
             keys,
             named,
-            has_varying_keys,
+            varying_keys,
             bytes: job.bytes(),
             ..Plan::bare(job)
         })
@@ -115,7 +130,7 @@ impl LearnedPatterns {
 
     /// Whether jobs like this one have needed keys that they do not name.
     pub(super) fn knows(&self, job: &dyn Job) -> bool {
-        let patterns = lock(&self.0);
+        let patterns = lock(&self.patterns);
         !patterns.is_empty()
             && job
                 .pattern_id()
@@ -138,7 +153,7 @@ impl LearnedPatterns {
         let last = used.iter().filter(|key| !named.contains(key));
         let last = last.take(MAX_PATTERN_KEYS).take_while(fits);
         let last: Vec<Bytes> = last.map(|key| Bytes::copy_from_slice(key)).collect();
-        let (mut steady, mut patterns) = (last.clone(), lock(&self.0));
+        let (mut steady, mut patterns) = (last.clone(), lock(&self.patterns));
         if let Some(before) = patterns.pop(&pattern_id) {
             steady.retain(|key| before.last.binary_search(key).is_ok());
         }
@@ -147,12 +162,32 @@ impl LearnedPatterns {
         }
     }
 
+    /// Whether a job is worth an execution without locks.
+    pub(super) fn expects_only_reads(&self, job: &dyn Job) -> bool {
+        job.may_only_read() && (job.script_id()).is_none_or(|id| !lock(&self.lockers).contains(&id))
+    }
+
+    /// Learns whether an execution of a job has needed locks.
+    pub(super) fn note_execution(&self, job: &dyn Job, needs_locks: bool) {
+        let Some(id) = job.script_id() else {
+            return;
+        };
+        let mut lockers = lock(&self.lockers);
+        let left = match needs_locks {
+            true => CALLS_UNTIL_UNLOCKED,
+            false => lockers.pop(&id).map_or(0, |left| left - 1),
+        };
+        if left > 0 {
+            lockers.put(id, left);
+        }
+    }
+
     /// Forgets a job's access pattern after a failure. A guessed key may have been the reason, if
     /// its group is down.
     pub(super) fn forget(&self, plan: &Plan) {
         plan.job
             .pattern_id()
-            .inspect(|pattern_id| drop(lock(&self.0).pop(pattern_id)));
+            .inspect(|pattern_id| drop(lock(&self.patterns).pop(pattern_id)));
     }
 }
 

@@ -157,7 +157,13 @@ impl Transactor {
             let pops = computed.clone();
             let run = move |workspace: &mut Workspace<'static>, allowance: Allowance| {
                 let (outcomes, used) = job_plan.job.run_on(workspace, &allowance);
-                lock(&job_plan.last).used = used;
+                {
+                    let last = &mut *lock(&job_plan.last);
+                    (last.used, last.shows_time) = (used, workspace.shows_time);
+                    // Only scripts are learned about, and a plain write may have a million keys.
+                    last.has_changed =
+                        job_plan.job.kind() != Kind::Write && workspace.has_changes();
+                }
                 workspace.replies = reply_bytes(&outcomes);
                 let stands = !refuses(workspace);
                 if !stands {
@@ -210,7 +216,8 @@ impl Transactor {
             dated: true,
             ..Claim::default()
         };
-        let (began, mut claims) = (now(), claims_of(plans, parameters, &unnamed));
+        let began = now();
+        let mut claims = claims_of(plans, parameters.shards, &parameters.waits, &unnamed);
         // The time for sorting the keys of a large job, perhaps a million, is added to its
         // deadline.
         let is_large = matches!(plans, [only] if only.job.is_large());
@@ -239,11 +246,17 @@ impl Transactor {
         });
         // A lone job whose keys vary first finds them without locks, which saves a log entry for
         // each. A batch of many shares those entries, and its jobs would change the keys meanwhile.
-        if matches!(plans, [only] if only.has_varying_keys) {
+        let expected = match plans {
+            [only] if !std::mem::take(&mut lock(&only.last).is_scouted) => only.varying_keys,
+            _ => 0,
+        };
+        let mut scouted = None;
+        if expected > 0 {
             let first = claims.keys().next().copied().unwrap_or(0);
-            self.cluster
+            scouted = self
+                .cluster
                 .until(deadline)
-                .scout(&mut claims, &unnamed, &run)
+                .scout(&mut claims, &unnamed, &run, expected)
                 .await;
             // The transaction record must be in the shard that has the receipts, so no lower shard
             // may be claimed.
@@ -262,6 +275,7 @@ impl Transactor {
             unnamed,
             is_large,
             is_copier: false,
+            scouted,
         };
         self.cluster
             .until(deadline)
@@ -275,8 +289,13 @@ impl Transactor {
 
 /// The claims of a transaction: the keys that its jobs name, and the keys that they are expected to
 /// need. `unnamed` is the claim for a shard where it is not known what a job does.
-fn claims_of(plans: &[Arc<Plan>], parameters: &TxnParameters, unnamed: &Claim) -> Claims {
-    let mut each = (plans.iter()).map(|plan| plan.job.claims(parameters.shards, unnamed));
+pub(super) fn claims_of(
+    plans: &[Arc<Plan>],
+    shards: u32,
+    waits: &WaitPolicy,
+    unnamed: &Claim,
+) -> Claims {
+    let mut each = (plans.iter()).map(|plan| plan.job.claims(shards, unnamed));
     let mut claims = each.next().unwrap_or_default();
     for (shard, claim) in each.flatten() {
         let Some(sum) = claims.get_mut(&shard) else {
@@ -293,7 +312,7 @@ fn claims_of(plans: &[Arc<Plan>], parameters: &TxnParameters, unnamed: &Claim) -
     // The record of a forwarded batch must be in the batch leader's shard, with the receipts. The
     // lowest claimed shard gets the record, so guessed keys below that shard are skipped, and a
     // hidden key is claimed if no job has a key in it.
-    let record = match &parameters.waits {
+    let record = match waits {
         WaitPolicy::AsBatch(waiter) => waiter
             .leader_shard
             .map(|shard| (shard, waiter.places.name())),
@@ -301,7 +320,7 @@ fn claims_of(plans: &[Arc<Plan>], parameters: &TxnParameters, unnamed: &Claim) -
     };
     // In a claim, each key has a flag that says whether its value is fetched.
     for key in plans.iter().flat_map(|plan| plan.further_keys()) {
-        let shard = slot::shard(&key, parameters.shards);
+        let shard = slot::shard(&key, shards);
         if record.is_none_or(|(leader_shard, _)| leader_shard <= shard)
             && claims
                 .entry(shard)
@@ -314,7 +333,7 @@ fn claims_of(plans: &[Arc<Plan>], parameters: &TxnParameters, unnamed: &Claim) -
     }
     if let Some((leader_shard, name)) = record.filter(|(shard, _)| !claims.contains_key(shard)) {
         world::mark!("jobs: a round has no key in its home");
-        let keys = [(hidden_key(leader_shard, parameters.shards, name), false)].into();
+        let keys = [(hidden_key(leader_shard, shards, name), false)].into();
         claims.insert(
             leader_shard,
             Claim {

@@ -12,7 +12,7 @@ const KINDS: [Kind; 6] = [
     Kind::Job,
 ];
 /// The retry reasons after which work does not wait and return to an earlier route.
-const RETRY_REASONS: [RetryReason; 9] = [
+const RETRY_REASONS: [RetryReason; 10] = [
     RetryReason::Unshared,
     RetryReason::Locked(3),
     RetryReason::Met,
@@ -20,6 +20,7 @@ const RETRY_REASONS: [RetryReason; 9] = [
     RetryReason::Split,
     RetryReason::Heavy,
     RetryReason::Changed,
+    RetryReason::NeedsLocks,
     RetryReason::TooNew,
     RetryReason::Limit,
 ];
@@ -52,6 +53,25 @@ fn each_kind_of_work_takes_its_cheapest_route() {
     ] {
         let taken = route(WorkShape::new(kind, span), view(true));
         assert_eq!(taken, expected, "{kind:?} in a {span:?}");
+    }
+}
+
+#[test]
+fn a_job_that_is_expected_to_read_takes_locks_only_after_a_try_without() {
+    let reader = |span| WorkShape {
+        only_reads: true,
+        ..WorkShape::new(Kind::Script, span)
+    };
+    assert_eq!(route(reader(Span::Groups), view(true)), Route::Unlocked);
+    assert_eq!(route(reader(Span::Group), view(true)), Route::Leader);
+    for (tried, reason, expected) in [
+        (Route::Leader, RetryReason::Split, Route::Unlocked),
+        (Route::Leader, RetryReason::Heavy, Route::Unlocked),
+        (Route::Unlocked, RetryReason::NeedsLocks, Route::Attempt),
+        (Route::Unlocked, RetryReason::Changed, Route::BatchLeader),
+    ] {
+        let taken = next(tried, reason, reader(Span::Group), view(true));
+        assert_eq!(taken, Some(expected), "after {reason:?}");
     }
 }
 

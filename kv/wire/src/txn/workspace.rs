@@ -23,13 +23,16 @@
 
 mod blocks;
 mod keyspace;
+mod limit_usage;
 mod missing_data;
+mod script_calls;
 mod source;
 #[cfg(test)]
 mod tests;
 mod undo;
 mod write_set;
 
+pub use limit_usage::LimitUsage;
 pub use missing_data::MissingData;
 pub use source::Source;
 
@@ -211,6 +214,16 @@ pub struct Workspace<'a> {
     missing_keys: BTreeSet<Bytes>,
     /// For each key, the numbers of the pages or blocks that were needed and not fetched.
     missing_pages: BTreeMap<Bytes, BTreeSet<u64>>,
+    /// The current command of a script has missed a page.
+    has_just_missed_page: bool,
+    /// How many commands the current write has called since its first made-up reply, if it has one.
+    speculative_calls: Option<u32>,
+    /// Some write of this execution has had a made-up reply.
+    has_speculated: bool,
+    /// The keys were read without locks, so their TTLs count from their groups' last log entries.
+    pub is_unlocked: bool,
+    /// A command of a script may have depended on those TTLs, or on the time of such an entry.
+    has_used_log_time: bool,
     /// The states of the known keys. A missing key is *guessed* to be like the one with the most
     /// similar name, so that a script goes on and reveals further keys in the same execution.
     models: Option<Arc<BTreeMap<Bytes, KeyState>>>,
@@ -240,15 +253,6 @@ pub struct Workspace<'a> {
     source: Option<&'a dyn Source>,
     /// The undo log of the current write, between its beginning and its end.
     undo: Option<Undo>,
-}
-
-/// How much of its limits a [`Workspace`] had used at some moment.
-#[derive(Clone, Copy)]
-pub struct LimitUsage {
-    work: u64,
-    spent: usize,
-    grown: i64,
-    replaced: usize,
 }
 
 impl Workspace<'_> {
@@ -286,13 +290,6 @@ impl Workspace<'_> {
         self.parts.insert(shard, Part::none());
         self.keys
             .extend(claim.keys.iter().zip(shard_read.key_states).map(key));
-    }
-
-    /// Adds the keys of another workspace. Neither may have changes. The result only serves to find
-    /// out which keys a job needs, so it does not get the other's parts.
-    pub fn extend(&mut self, other: Self) {
-        self.now.unix_ms = self.now.unix_ms.max(other.now.unix_ms);
-        self.keys.extend(other.keys);
     }
 
     /// All keys with their current states.
@@ -373,22 +370,6 @@ impl Workspace<'_> {
     /// of the limits stay.
     pub fn roll_back(&mut self, to: Self) {
         (self.keys, self.parts, self.undo) = (to.keys, to.parts, to.undo);
-    }
-
-    /// How much of its limits the workspace has used so far, for [`Workspace::refund`].
-    pub fn limit_usage(&self) -> LimitUsage {
-        LimitUsage {
-            work: self.work,
-            spent: self.spent,
-            grown: self.grown,
-            replaced: self.replaced,
-        }
-    }
-
-    /// Resets the usage of the limits to an earlier one, for an execution that is repeated.
-    pub fn refund(&mut self, to: LimitUsage) {
-        (self.work, self.spent, self.replaced) = (to.work, to.spent, to.replaced);
-        self.grown = to.grown;
     }
 
     /// Executes one write. Returns its outcomes and its write set, which has no changes if an
@@ -479,8 +460,10 @@ impl Workspace<'_> {
             return Err(format!("more than {most} keys in one transaction"));
         }
         if !self.load_key(key)? {
-            self.first_missing_key.get_or_insert_with(|| key.clone());
-            self.missing_keys.insert(key.clone());
+            if !self.is_speculating() {
+                self.first_missing_key.get_or_insert_with(|| key.clone());
+                self.missing_keys.insert(key.clone());
+            }
             let key_state = self.guess(key);
             let guess = Key {
                 state: key_state,

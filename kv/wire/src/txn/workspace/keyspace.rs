@@ -90,7 +90,9 @@ impl Keyspace for Workspace<'_> {
 
     fn allocate(&mut self, bytes: usize) -> Result<(), String> {
         if self.heap.is_some_and(|heap| bytes > heap) {
-            self.missing_heap = self.missing_heap.max(bytes);
+            if !self.is_speculating() {
+                self.missing_heap = self.missing_heap.max(bytes);
+            }
             return Err("its memory is not granted yet".to_owned());
         }
         Ok(())

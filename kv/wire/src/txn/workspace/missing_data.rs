@@ -85,11 +85,18 @@ impl Workspace<'_> {
             return Some(MissingData::Keys(self.missing_keys.clone()));
         }
         match self.work {
-            0 => Some(MissingData::Work),
+            // Made-up replies may have caused the work.
+            0 if !self.has_speculated => Some(MissingData::Work),
             _ => self
                 .has_missing_pages()
                 .then(|| MissingData::Pages(self.missing_page_requests())),
         }
+    }
+
+    /// Lets an execution count as complete, for a caller that discards its results anyway.
+    pub fn forget_missing_data(&mut self) {
+        (self.missing_keys, self.missing_pages, self.missing_heap) = Default::default();
+        self.work = self.work.max(1);
     }
 
     /// The requests for the pages that the last execution was missing, each with its shard.
@@ -158,6 +165,10 @@ impl Workspace<'_> {
     }
 
     pub(super) fn record_missing_page(&mut self, name: &Bytes, number: u64) {
+        self.has_just_missed_page = true;
+        if self.is_speculating() && !self.may_speculate() {
+            return;
+        }
         self.missing_pages
             .entry(name.clone())
             .or_default()

@@ -24,6 +24,7 @@ pub(super) struct Undo {
 impl Workspace<'_> {
     /// Begins a write. [`Workspace::keep_write`] or [`Workspace::undo_write`] ends it.
     pub fn begin_write(&mut self) {
+        self.speculative_calls = None;
         let parts = self.parts.iter();
         let lengths = parts.map(|(shard, part)| (*shard, (part.changes.len(), part.notes.len())));
         self.undo = Some(Undo {
