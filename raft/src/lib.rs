@@ -39,9 +39,10 @@
 //! # A linearizable read
 //!
 //! Reads do not go through the log (ReadIndex, Raft thesis §6.4). [`Replica::read`] works on any
-//! member. The leader notes its commit index, and a heartbeat round that starts afterwards proves
-//! that it still leads. The member that was asked waits until it has applied that index, then calls
-//! [`Machine::read`].
+//! member. The leader notes its commit index, and a quorum confirms that it still leads: by a
+//! heartbeat round, by the request of the follower that asks, or by a lease
+//! ([`Replica::set_leases`]). The member that was asked waits until it has applied that index, then
+//! calls [`Machine::read`].
 //!
 //! # What is durable when
 //!

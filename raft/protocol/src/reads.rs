@@ -15,7 +15,7 @@ use crate::types::{Index, NodeId};
 
 /// Rounds in flight that serve reads. While there are as many, further reads gather for the next
 /// round.
-const MAX_ROUNDS: usize = 8;
+const MAX_ROUNDS: usize = 12;
 /// Reads that wait for a round at a leader, or for the leader's answer at a follower. More are
 /// refused.
 const MAX_READS: usize = 16_384;

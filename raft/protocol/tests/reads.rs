@@ -109,10 +109,10 @@ fn reads_gather_while_rounds_are_in_flight() {
     let sent: Vec<u64> = reads
         .flat_map(|id| rounds_in(&solo.step(Input::Read(id))))
         .collect();
-    assert_eq!(sent.len(), 8, "the number of rounds is limited");
+    assert_eq!(sent.len(), 12, "the number of rounds is limited");
 
     // The answer to the first round frees a place. The next round serves all the reads that wait,
-    // and confirms the seven rounds before it.
+    // and confirms the eleven rounds before it.
     let next = rounds_in(&solo.answer(2, 1, sent[0]));
     assert_eq!(next.len(), 1);
     let out = solo.answer(2, 1, next[0]);

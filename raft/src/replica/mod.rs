@@ -25,6 +25,7 @@ mod error;
 mod flow;
 mod handle;
 mod health;
+mod leases;
 mod lifecycle;
 mod log_task;
 mod measured;
@@ -50,7 +51,7 @@ pub use flow::reply_budget::Charge;
 pub use handle::{Class, Replica};
 pub use measured::{Follower, Held};
 pub use net::clocks::ClockOffset;
-pub use options::Options;
+pub use options::{LEASE, LEASE_GRANT, MAX_CLOCK_DRIFT_PPM, Options};
 pub use proposal::Proposal;
 pub use raft_api::{Ailment, Health, MemberChange, Members, ReplicaStatus};
 #[doc(hidden)]

@@ -2,10 +2,24 @@
 
 use crate::log::LogOptions;
 use crate::store::StoreOptions;
-use raft_protocol::{NodeId, Settings};
+use raft_protocol::{NodeId, Settings, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use world::net::Limits;
+
+/// For how long a leader relies on a lease, from when it asked for it. Every heartbeat renews it.
+pub const LEASE: Duration = Duration::from_millis(200);
+/// For how long a member withholds its vote after it has granted a lease, and after a restart. A
+/// later release may not shorten it, nor lengthen [`LEASE`], while members of this one may run.
+pub const LEASE_GRANT: Duration = Duration::from_millis(250);
+/// Leases assume that, while a member's monotonic clock advances by [`LEASE_GRANT`], its leader's
+/// advances by [`LEASE`] at least. That holds if no clock is faster or slower than true time by
+/// more than so many parts per million.
+pub const MAX_CLOCK_DRIFT_PPM: i64 = 100_000;
+const _: () = assert!(
+    LEASE.as_micros() as i64 * (1_000_000 + MAX_CLOCK_DRIFT_PPM)
+        <= LEASE_GRANT.as_micros() as i64 * (1_000_000 - MAX_CLOCK_DRIFT_PPM)
+);
 
 /// The settings of a replica. [`Options::new`] has the defaults, and [`Options::fit`] changes them
 /// for the memory of a machine.
@@ -127,6 +141,8 @@ impl Options {
         Settings {
             election_ticks: self.election_ticks,
             heartbeat_ticks: self.heartbeat_ticks,
+            lease_time: LEASE.as_micros() as Time,
+            grant_time: LEASE_GRANT.as_micros() as Time,
             max_append_bytes: self.max_append_bytes,
             max_inflight: 32,
             max_inflight_bytes: self.max_inflight_bytes,

@@ -125,6 +125,117 @@ fn members_change_between_two_leaders() {
     assert!(report.states >= 400_000, "too few states: {report}");
 }
 
+/// Node 1 leads, another node may replace it, and a client reads at any node.
+fn a_read() -> Bound {
+    Bound {
+        led: true,
+        terms: 2,
+        reads: 1,
+        ..Bound::default()
+    }
+}
+
+/// The same, and node 1 has a lease whose time may pass.
+fn a_lease() -> Bound {
+    Bound {
+        leases: true,
+        waits: 1,
+        ..a_read()
+    }
+}
+
+#[test]
+fn a_follower_confirms_its_own_read() {
+    every_state(a_read(), 10_000);
+}
+
+/// If such a follower were a quorum with its leader, a stale read would be among these states.
+#[test]
+#[ignore = "long tier"]
+fn a_learner_or_one_of_five_reads() {
+    let learner = Bound {
+        changes: 1,
+        whole_appends: true,
+        ..a_read()
+    };
+    assert!(nearest_states(learner, 900_000).depth >= 8);
+    let five = Bound {
+        nodes: 5,
+        ..a_read()
+    };
+    assert!(nearest_states(five, 1_400_000).depth >= 12);
+}
+
+#[test]
+fn a_lease_and_two_leaders() {
+    every_state(a_lease(), 100_000);
+}
+
+#[test]
+fn clocks_that_run_apart_give_a_stale_read_only_with_leases() {
+    let free = Bound {
+        free_clocks: true,
+        waits: 2,
+        ..a_lease()
+    };
+    let limits = Limits {
+        time: Duration::MAX,
+        states: 100_000,
+    };
+    let report = breadth_first(&mut Raft::new(free), limits, |_| {});
+    let (_, what) = report.broken.expect("a lease outlasts its grants");
+    assert!(what.ends_with("(not linearizable)"), "{what}");
+    let without = Bound {
+        leases: false,
+        ..free
+    };
+    every_state(without, 10_000);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_lease_with_a_crash_or_a_transfer() {
+    every_state(
+        Bound {
+            crashes: 1,
+            ..a_lease()
+        },
+        700_000,
+    );
+    every_state(
+        Bound {
+            transfers: 1,
+            ..a_lease()
+        },
+        250_000,
+    );
+}
+
+/// If a member voted, campaigned or restarted in spite of its grant, a stale read would be among
+/// these states.
+#[test]
+#[ignore = "long tier"]
+fn a_lease_is_renewed() {
+    let bound = Bound {
+        beats: 1,
+        crashes: 1,
+        ..a_lease()
+    };
+    assert!(nearest_states(bound, 2_000_000).depth >= 11);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_lease_while_members_change() {
+    let bound = Bound {
+        changes: 1,
+        finish: 200,
+        whole_appends: true,
+        ..a_lease()
+    };
+    assert!(nearest_states(bound, 1_000_000).states >= 1_000_000);
+}
+
 /// A model to test the search itself: positions on a line on which 6 is missing. One jump over a
 /// position is allowed, there or elsewhere.
 struct Line {

@@ -3,11 +3,12 @@
 
 use super::nodes::{Key, Nodes, Program, eventually};
 use bytes::Bytes;
-use raft::replica::{Fatal, Options, ProposeError, ReplicaStatus};
+use raft::replica::{Fatal, MemberChange, Options, ProposeError, ReplicaStatus};
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine, Replica};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::disk::SimDiskOptions;
@@ -145,19 +146,26 @@ fn ip(node: u64) -> Ipv4Addr {
 }
 
 /// The program of a node: a replica with its server, until either ends or shutdown is asked for.
-fn program(options: &RaftOptions, node: u64, handles: Handles, seen: Arc<Mutex<Seen>>) -> Program {
+fn program(
+    options: &RaftOptions,
+    node: u64,
+    handles: Handles,
+    seen: Arc<Mutex<Seen>>,
+    leases: Arc<AtomicBool>,
+) -> Program {
     let peers: BTreeMap<u64, String> = (1..=options.replicas)
         .map(|n| (n, format!("{}:{PORT}", ip(n))))
         .collect();
     let adjust = options.adjust.clone();
     Arc::new(move |disk, shutdown| {
-        let (handles, seen) = (handles.clone(), seen.clone());
+        let (handles, seen, leases) = (handles.clone(), seen.clone(), leases.clone());
         let mut options = Options::new(1, node, peers.clone());
         adjust(&mut options);
         Box::pin(async move {
             lock(&seen).applied.remove(&node);
             let machine = RecordingMachine { node, seen };
             let (replica, mut running) = Replica::start(options, disk, machine).await?;
+            replica.set_leases(leases.load(Ordering::Relaxed));
             lock(&handles).insert(node, replica.clone());
             let listen = format!("0.0.0.0:{PORT}");
             let server = Server::bind(&listen, Default::default()).await;
@@ -189,6 +197,7 @@ pub struct RaftCluster {
     keys: Arc<BTreeMap<u64, Key>>,
     handles: Handles,
     seen: Arc<Mutex<Seen>>,
+    leases: Arc<AtomicBool>,
 }
 
 impl RaftCluster {
@@ -199,9 +208,16 @@ impl RaftCluster {
         super::wire::install();
         let handles = Handles::default();
         let seen = Arc::<Mutex<Seen>>::default();
+        let leases = Arc::<AtomicBool>::default();
         let mut keys = BTreeMap::new();
         for node in 1..=options.replicas {
-            let program = program(&options, node, handles.clone(), seen.clone());
+            let program = program(
+                &options,
+                node,
+                handles.clone(),
+                seen.clone(),
+                leases.clone(),
+            );
             let name = format!("raft-{node}");
             let key = nodes.add(&name, ip(node), options.disk.clone(), program);
             keys.insert(node, key);
@@ -212,6 +228,7 @@ impl RaftCluster {
             keys: Arc::new(keys),
             handles,
             seen,
+            leases,
         }
     }
 
@@ -321,6 +338,23 @@ impl RaftCluster {
     /// Asks a leader to hand over. Returns the new leader, if there is one.
     pub async fn transfer(&self, from: u64, to: u64) -> Option<u64> {
         self.replica(from)?.transfer(Some(to)).await.ok()
+    }
+
+    /// Asks a leader to remove a member. Returns whether that is committed.
+    pub async fn remove(&self, leader: u64, node: u64) -> bool {
+        let Some(replica) = self.replica(leader) else {
+            return false;
+        };
+        let change = MemberChange::Remove(node);
+        replica.change_members(change).await.is_ok()
+    }
+
+    /// Switches leases on or off at every member, also at its later starts.
+    pub fn set_leases(&self, on: bool) {
+        self.leases.store(on, Ordering::Relaxed);
+        for replica in lock(&self.handles).values() {
+            replica.set_leases(on);
+        }
     }
 
     /// Proposes a command until a leader has applied it, and returns its index. When an outcome is

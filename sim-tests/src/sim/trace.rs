@@ -19,7 +19,11 @@ const KEEP: usize = 4096;
 fn is_periodic(event: &Event) -> bool {
     matches!(
         event,
-        Event::Tick { .. } | Event::Heartbeat { .. } | Event::Reply { .. } | Event::Applies { .. }
+        Event::Tick { .. }
+            | Event::Heartbeat { .. }
+            | Event::Reply { .. }
+            | Event::Withhold { .. }
+            | Event::Applies { .. }
     )
 }
 

@@ -85,6 +85,17 @@ fn i29_a_refusal_has_a_reason_and_is_sent() {
 }
 
 #[test]
+fn i29_a_lease_is_a_reason_only_while_it_may_last() {
+    let granted = |ago| {
+        let withhold = event(1, Event::Withhold { ticks: 5 });
+        with(with(group(&[1]), [withhold]), ticks(ago))
+    };
+    holds(with(granted(4), request((1, 1), &[])));
+    breaks("I29", with(granted(5), request((1, 1), &[])));
+    breaks("I29", with(granted(0), request((1, 1), &["transfer"])));
+}
+
+#[test]
 fn i29_a_pre_candidate_asks_again() {
     let stands = with(group(&[]), [role(1, PRE_CANDIDATE, 0, 0)]);
     let asks = vec![event(1, Event::PreVote { to: 2 })];

@@ -13,6 +13,7 @@ mod disks;
 mod elections;
 mod figure8;
 mod known_bugs;
+mod leases;
 mod persistence;
 mod snapshots;
 mod stops;

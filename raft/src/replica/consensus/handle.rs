@@ -4,6 +4,7 @@ use super::events::{Event, INBOX, Internal};
 use raft_protocol::{Index, NodeId, Role, Status, Term};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use world::clock::{Instant, now};
@@ -29,6 +30,8 @@ pub(crate) struct RaftHandle {
     /// When each member was last heard, since this one last became leader.
     heard: Mutex<BTreeMap<NodeId, Instant>>,
     elected: Notify,
+    /// See [`Input::Leases`](raft_protocol::Input::Leases).
+    leases: AtomicBool,
 }
 
 impl RaftHandle {
@@ -53,6 +56,7 @@ impl RaftHandle {
             lead_time: Mutex::new((0, now())),
             heard: Mutex::default(),
             elected: Notify::new(),
+            leases: AtomicBool::new(false),
         };
         (handle, inbox_rx, internal_rx)
     }
@@ -105,6 +109,14 @@ impl RaftHandle {
     /// Resolves when this node is elected, or at once if it was since the last call.
     pub(crate) async fn next_election(&self) {
         self.elected.notified().await;
+    }
+
+    pub(crate) fn set_leases(&self, on: bool) {
+        self.leases.store(on, Ordering::SeqCst);
+    }
+
+    pub(crate) fn uses_leases(&self) -> bool {
+        self.leases.load(Ordering::SeqCst)
     }
 
     /// The status after the last turn.

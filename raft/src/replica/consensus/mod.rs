@@ -10,6 +10,7 @@
 mod catch_up;
 pub(super) mod events;
 pub(super) mod handle;
+mod leases;
 mod measuring;
 mod members;
 mod proposals;
@@ -75,6 +76,7 @@ pub(super) struct Consensus {
     snapshots: Snapshots,
     throttle: Throttle,
     step_aside: StepAside,
+    lease_clock: leases::LeaseClock,
     care: sick::Care,
     /// Changes of the members that are not committed.
     changes: Vec<members::Waiting>,
@@ -122,6 +124,7 @@ impl Consensus {
             snapshots: Snapshots::default(),
             throttle: Throttle::new(world::clock::now()),
             step_aside: StepAside::default(),
+            lease_clock: leases::LeaseClock::start(),
             care: sick::Care::default(),
             changes: Vec::new(),
             members_changed: false,
@@ -321,6 +324,7 @@ impl Consensus {
     }
 
     fn step(&mut self, input: Input) {
+        self.update_lease(&input);
         self.steps.input(&self.core, &self.shared.options, &input);
         let output = self.core.step(input);
         self.carry_out(output);

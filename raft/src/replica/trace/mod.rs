@@ -271,12 +271,14 @@ pub(crate) fn promise(site: Site, to: NodeId, message: &Message) {
         }
         | Message::ReadIndex { term, .. }
         | Message::ReadIndexReply { term, .. }
+        | Message::LeaseGrant { term, .. }
         | Message::TimeoutRefused { term } => report(Event::Say { to, term, index }),
         Message::TimeoutNow { term } => report(Event::TimeoutNow { to, term, index }),
         Message::PreVote { .. }
         | Message::PreVoteReply { .. }
         | Message::Append { .. }
-        | Message::Heartbeat { .. } => {}
+        | Message::Heartbeat { .. }
+        | Message::LeaseRequest { .. } => {}
     }
 }
 
@@ -302,6 +304,7 @@ fn mark_rare(message: &Message) {
         Message::PreVoteReply { granted: false, .. } => world::mark!("pre-vote: refused"),
         Message::TimeoutNow { .. } => world::mark!("transfer: the target may take over"),
         Message::TimeoutRefused { .. } => world::mark!("transfer: refused"),
+        Message::LeaseGrant { .. } => world::mark!("lease: granted"),
         Message::ReadIndexReply { index: None, .. } => world::mark!("read: a follower is refused"),
         _ => {}
     }

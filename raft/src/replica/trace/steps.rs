@@ -1,7 +1,7 @@
 //! Reports the steps of the core: what goes in, and what it changes.
 
 use super::{matches, members, write};
-use crate::replica::Options;
+use crate::replica::options::{LEASE_GRANT, Options};
 use raft_protocol::{
     Abstain, Core, Envelope, Index, Input, Membership, Message, NodeId, Output, Role, Term,
 };
@@ -23,6 +23,10 @@ pub(crate) struct StepTrace {
     site: Site,
     /// The input of the present step, if it is such a request.
     request: Option<Request>,
+    /// Who has asked, if the input of the present step is a read.
+    reader: Option<NodeId>,
+    /// Whether an input was reported since the start.
+    has_begun: bool,
     members: Membership,
     commit: Index,
     transfer: Option<NodeId>,
@@ -34,6 +38,8 @@ impl StepTrace {
         StepTrace {
             site,
             request: None,
+            reader: None,
+            has_begun: false,
             members: Membership::default(),
             commit: 0,
             transfer: None,
@@ -43,7 +49,11 @@ impl StepTrace {
 
     /// Call this before a step that takes a tick or a message.
     pub(crate) fn input(&mut self, core: &Core, options: &Options, input: &Input) {
+        if LISTENING {
+            self.withholds(core, options, input);
+        }
         match input {
+            Input::Read(_) if LISTENING => self.reader = Some(self.site.node),
             Input::Tick if LISTENING => self.tick(core, options),
             Input::Receive { from, message } if LISTENING => self.receives(core, *from, message),
             Input::Closed(leader) if LISTENING && core.facts().leader == Some(*leader) => {
@@ -62,6 +72,9 @@ impl StepTrace {
         let (site, facts) = (self.site, core.facts());
         if let Some(request) = self.request.take() {
             request.report(site, core, output);
+        }
+        if let Some(reader) = self.reader.take() {
+            mark_read(core, reader, output);
         }
         if std::mem::replace(&mut self.transfer, facts.transfer) != facts.transfer {
             let to = facts.transfer.unwrap_or(0);
@@ -99,6 +112,23 @@ impl StepTrace {
         }
     }
 
+    /// Reports that the member may withhold its vote: after a restart, and when asked for a lease.
+    fn withholds(&mut self, core: &Core, options: &Options, input: &Input) {
+        let has_restarted = !std::mem::replace(&mut self.has_begun, true) && core.withholds_vote();
+        let is_asked = matches!(
+            input,
+            Input::Receive {
+                message: Message::LeaseRequest { .. },
+                ..
+            }
+        );
+        if has_restarted || is_asked {
+            // The first tick may come at once.
+            let ticks = LEASE_GRANT.as_micros().div_ceil(options.tick.as_micros()) as u64 + 1;
+            observe(self.site, Event::Withhold { ticks });
+        }
+    }
+
     fn tick(&self, core: &Core, options: &Options) {
         let facts = core.facts();
         if facts.commit < facts.last {
@@ -121,6 +151,7 @@ impl StepTrace {
             Message::AppendReply { .. } | Message::HeartbeatReply { .. } => {
                 observe(self.site, Event::Reply { from });
             }
+            Message::ReadIndex { .. } => self.reader = Some(from),
             Message::PreVote {
                 term,
                 last_index,
@@ -161,6 +192,22 @@ impl StepTrace {
     }
 }
 
+/// Marks a read of `reader` that this node has answered in the step in which it arrived.
+fn mark_read(core: &Core, reader: NodeId, output: &Output) {
+    let answers =
+        |e: &Envelope| matches!(e.message, Message::ReadIndexReply { index: Some(_), .. });
+    let is_forwarded = output.messages.iter().any(answers);
+    if !is_forwarded && !output.reads.iter().any(|read| read.result.is_ok()) {
+        return;
+    }
+    let both = core.facts().leader.into_iter().chain([reader]).collect();
+    if !core.membership().is_quorum(&both) {
+        world::mark!("lease: a read needs no round");
+    } else if is_forwarded {
+        world::mark!("read: the asking follower completes the quorum");
+    }
+}
+
 impl Request {
     /// The request, and what the core has decided. The reply may still wait for a sync.
     fn report(&self, site: Site, core: &Core, output: &Output) {
@@ -170,6 +217,9 @@ impl Request {
             Some(Message::PreVoteReply { granted, .. }) => *granted,
             _ => !self.pre_vote && (facts.term, facts.vote) == (self.term, Some(self.from)),
         };
+        if !granted && core.withholds_vote() {
+            world::mark!("lease: a vote is withheld");
+        }
         let event = VoteRequest {
             from: self.from,
             term: self.term,

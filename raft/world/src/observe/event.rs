@@ -142,6 +142,8 @@ events! {
     "closed" => Closed { leader: u64 },
     /// A follower answers an append or a heartbeat.
     "reply" => Reply { from: u64 },
+    /// It may withhold its vote for at most so many `ticks`, for a lease.
+    "withhold" => Withhold { ticks: u64 },
     /// It has decided about a request for a vote or a pre-vote.
     "vote-request" => VoteRequest(request: VoteRequest),
     /// Its role, term or leader has changed. `role` is the number of a `raft::protocol::Role`.

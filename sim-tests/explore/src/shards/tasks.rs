@@ -130,8 +130,11 @@ impl Model {
                 let answer = MoveReply::Installed(self.groups.ask(state, &query)?);
                 (asks, plan::answered(&ask.request, ask.num, answer))
             }
-            // No group sends these here: the old owner asks by itself, and disks have enough space.
-            MoveRequest::Arrived { .. } | MoveRequest::Size { .. } => return Ok(Vec::new()),
+            // No group sends these here: the old owner asks by itself, disks have enough space,
+            // and `rows` asks for the following rows early, as a stream does.
+            MoveRequest::Arrived { .. } | MoveRequest::Size { .. } | MoveRequest::CopyOn { .. } => {
+                return Ok(Vec::new());
+            }
             MoveRequest::Pull { shard, .. }
             | MoveRequest::PullAt { shard, .. }
             | MoveRequest::Copy { shard, .. }

@@ -88,7 +88,9 @@ impl Model {
                         };
                         format!("Pull {shard}{rest}")
                     }
-                    MoveRequest::Copy { shard, from } | MoveRequest::CopyAt { shard, from, .. } => {
+                    MoveRequest::Copy { shard, from }
+                    | MoveRequest::CopyAt { shard, from, .. }
+                    | MoveRequest::CopyOn { shard, from, .. } => {
                         format!("Copy {shard} {}", at(from))
                     }
                     MoveRequest::Installed { shards } => format!("Installed {shards:?}?"),

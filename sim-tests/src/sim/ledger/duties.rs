@@ -32,6 +32,8 @@ pub(super) struct Duties {
     interval: u64,
     /// When the connection of the leader has ended, if no heartbeat came since.
     closed: Option<u64>,
+    /// Until when a lease that it has granted may last.
+    withholds_until: u64,
     /// As pre-candidate: when it last sent a request, or granted one.
     asked: Option<u64>,
     /// When its role or the members last changed.
@@ -57,6 +59,11 @@ impl Duties {
             && self.closed.is_none_or(|at| self.now - at <= self.interval)
     }
 
+    /// Whether it may have granted a lease that still lasts.
+    pub(super) fn may_withhold_vote(&self) -> bool {
+        self.now < self.withholds_until
+    }
+
     pub(super) fn is_pre_candidate(&self) -> bool {
         self.asked.is_some()
     }
@@ -77,6 +84,7 @@ impl Node {
                 (duties.heartbeat, duties.closed) = (Some((term, now)), None);
             }
             Event::Closed { .. } => duties.closed = duties.closed.or(Some(now)),
+            Event::Withhold { ticks } => duties.withholds_until = now + ticks,
             Event::Members { .. } => duties.changed = now,
             Event::Reply { from } => drop(duties.replies.insert(from, now)),
             Event::PreVote { .. } => duties.asked = duties.asked.and(Some(now)),

@@ -31,7 +31,8 @@ impl Node {
         }
         // Learners vote too: they may be voters by an entry that they lack.
         let votes = self.members.contains(me) && !request.abstains;
-        let is_free = request.transfer || !self.duties.knows_leader;
+        let is_bound = self.duties.knows_leader || self.duties.may_withhold_vote();
+        let is_free = request.transfer || !is_bound;
         let is_tie = request.pre_vote && self.duties.is_pre_candidate() && theirs == ours;
         assert!(
             !(votes && is_free && term > log.term && theirs >= ours) || is_tie,
