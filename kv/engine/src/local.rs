@@ -5,6 +5,8 @@
 //! the same as over the network, with their sessions and numbers. So a write may be tried here and
 //! retried at another member, and still takes effect once.
 //!
+//! [`ZonedServer`] is the same shortcut for [near reads](kv_wire::near), which need no leader.
+//!
 //! [`OwnGroup`] serves the cluster port, whose commands have no sessions. They are executed in this
 //! server's group, or their client is redirected.
 
@@ -15,6 +17,7 @@ use ctrler_client::config::ShardId;
 use ctrler_client::finder::Finder;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::api::{Request, Response};
+use kv_wire::near::Readiness;
 use kv_wire::question::Questions;
 use kv_wire::step::{Step, StepReply};
 use std::sync::Arc;
@@ -33,9 +36,29 @@ pub trait LocalServer: Send + Sync {
         None
     }
 
+    /// The server, if it was given a zone.
+    fn zoned(&self) -> Option<&dyn ZonedServer> {
+        None
+    }
+
     /// Answers a request as the server's port would. `deadline` is the time that is left for it.
     /// Writes keep the order in which their futures are first polled.
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response>;
+}
+
+/// A [`LocalServer`] that was given a zone.
+pub trait ZonedServer: Send + Sync {
+    /// The name of the zone.
+    fn zone(&self) -> &str;
+
+    /// The server's address, if it is a member of this group of this cluster.
+    fn address_in(&self, cluster: u128, group: GroupId) -> Option<&str>;
+
+    /// Answers a [probe](kv_wire::near::NearRequest::Probe).
+    fn readiness(&self) -> Boxed<'_, Readiness>;
+
+    /// Answers a [near read](kv_wire::near::NearRequest::Read).
+    fn read(&self, request: Request, deadline: Duration) -> Boxed<'_, Response>;
 }
 
 /// Where a command of the cluster port goes, and the time that it has there.

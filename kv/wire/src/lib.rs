@@ -14,6 +14,7 @@
 //! - [`step`]: numbered requests for several shards of a group. They carry the writes of many
 //!   connections in one entry (group commit), and the phases of transactions.
 //! - [`question`]: batched reads and script executions, which a leader answers without an entry.
+//! - [`near`]: reads at the member in the sender's zone, which need not lead.
 //! - [`txn`]: transactions across groups, by two-phase locking with one commit record in a primary
 //!   shard. Their commands execute on a [`Workspace`](txn::workspace::Workspace).
 //! - [`txn::effects`]: the read set and the write set of scripts that were executed optimistically.
@@ -51,6 +52,7 @@ pub mod execute;
 pub mod feed;
 pub mod limits;
 pub mod lock_queue;
+pub mod near;
 mod obstacle;
 mod op;
 pub mod per_shard;

@@ -2,7 +2,8 @@
 //!
 //! [`Cluster::ask`] sends a request to the group that serves its shard, and retries it through
 //! leader changes and shard moves until it is answered. That is safe only for idempotent requests:
-//! reads, and the calls about transactions that are not numbered in a session.
+//! reads, and the calls about transactions that are not numbered in a session. A server first
+//! offers a read to the group's member in its own zone, as a [near read](kv_wire::near).
 
 use super::Cluster;
 use crate::answer::{Answer, RouteError};
@@ -10,6 +11,7 @@ use crate::failure::Failure;
 use crate::router::{self, Destination};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
+use kv_redis::level::NEAR_READS;
 use kv_redis::{Read, Reply};
 use kv_wire::api::{self, Request, ScanFilter};
 use kv_wire::slot;
@@ -126,8 +128,8 @@ impl Cluster {
         Ok(self.ask_where(None, shard, request).await?.0)
     }
 
-    /// Like [`Cluster::ask`], but also returns the server that has answered. If a `group` is given,
-    /// only that group is asked. `request` is called for each attempt, with the attempt's group.
+    /// Like [`Cluster::ask`], but also returns the route of the last attempt. If a `group` is
+    /// given, only that group is asked. `request` is called for each attempt, with its group.
     pub(super) async fn ask_where(
         &self,
         group: Option<GroupId>,
@@ -167,14 +169,25 @@ impl Cluster {
         loop {
             let (at, error) = match router.route_in(group, shard) {
                 Err(error) => (None, error),
-                Ok(route) => match router
-                    .ask(&route, request(shard, route.group), failures)
-                    .await
-                {
-                    Answer::Invalid(failure) => return Err(failure),
-                    Answer::RouteError(error) => (Some(route), error),
-                    answer => return Ok((answer, route)),
-                },
+                Ok(route) => {
+                    let request = request(shard, route.group);
+                    if failures == 0
+                        && router.has_zone()
+                        && self.level() >= NEAR_READS
+                        && let Some(member) = router.near_member(&route, &request)
+                    {
+                        // Boxed, so that the futures of a server without a zone stay small.
+                        let near = Box::pin(router.ask_near(route.group, member, request.clone()));
+                        if let Some(answer) = near.await {
+                            return Ok((answer, route));
+                        }
+                    }
+                    match router.ask(&route, request, failures).await {
+                        Answer::Invalid(failure) => return Err(failure),
+                        Answer::RouteError(error) => (Some(route), error),
+                        answer => return Ok((answer, route)),
+                    }
+                }
             };
             failures += 1;
             *last_error = Some(router::report(at.as_ref(), &error));

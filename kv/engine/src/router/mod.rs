@@ -4,13 +4,14 @@
 //! [`Router`] caches the newest configuration, the presumed leader of each group, and one [`Link`]
 //! per server. [`configuration`] keeps the configuration current and [`addresses`] the groups'
 //! servers, [`recover`] learns from failed attempts, and [`former_owner`] finds a shard that the
-//! newest configuration does not lead to.
+//! newest configuration does not lead to. [`near`] sends reads to a member in the server's zone.
 
 mod addresses;
 mod configuration;
 mod former_owner;
 mod group;
 mod latency;
+mod near;
 mod previous_release;
 mod recover;
 mod timing;
@@ -60,6 +61,8 @@ pub struct Router {
     cluster: Arc<OnceLock<u128>>,
     /// The server in whose process this client runs. Weak: the tasks of a client may outlive it.
     local: Option<Weak<dyn LocalServer>>,
+    /// The zone of that server, if it was given one.
+    zone: Option<String>,
     state: Mutex<State>,
     /// Notified when the configuration, a group's addresses or a shard's former owner becomes
     /// known.
@@ -73,6 +76,8 @@ struct State {
     /// Every group seen. Groups that have left are kept: they may still hold a shard that is
     /// moving.
     groups: BTreeMap<GroupId, Group>,
+    /// The members in this zone, of those of `groups` that were read from.
+    probed: BTreeMap<GroupId, near::Probed>,
     /// The group to ask for a shard instead of its owner, named by a refusal or by an old
     /// configuration. Forgotten when a configuration changes the owner.
     hints: BTreeMap<ShardId, GroupId>,
@@ -124,12 +129,14 @@ impl Router {
             Some(finder) => ctrler_client::Client::with_finder(finder, hello.clone()),
             None => ctrler_client::Client::new(ctrlers, hello.clone()),
         };
+        let zoned = server.as_deref().and_then(LocalServer::zoned);
         Arc::new(Router {
             ctrlers,
             limits,
             hello,
             cluster,
             local,
+            zone: zoned.map(|server| server.zone().to_owned()),
             state: Mutex::default(),
             changed: Notify::new(),
             latency: Default::default(),

@@ -2,9 +2,10 @@
 //! a log entry or a quorum round.
 //!
 //! [`Entries`] batches the writes for each group into one log entry (group commit), and [`Queries`]
-//! batches the reads and scripts into one query. Bursts, the retry loop and jobs all add to them.
+//! batches reads and scripts into queries. Bursts, the retry loop and jobs all add to them.
 
 mod entries;
+mod forecast;
 mod queries;
 
 pub(crate) use entries::{Entries, ShareOutcome};
@@ -47,7 +48,7 @@ impl TimeClass {
 pub(crate) enum Recipient {
     /// To this server's replica, without a session.
     Here,
-    /// To the leader of a group.
+    /// To a group: to its leader, or for reads to its member in this zone.
     Group(GroupId),
 }
 

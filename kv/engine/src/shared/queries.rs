@@ -1,10 +1,12 @@
-//! Batches the reads and scripts of all connections for one group into one query.
+//! Batches the reads of all connections for one group into one query, and their scripts into
+//! others: a follower can answer reads, but only the leader executes scripts.
 //!
 //! A *question* is one read, scan or *probe* (an `EXISTS` that waits for no lock), or the scripts
 //! of one caller. It joins only a request that has not left yet. So the quorum round that confirms
 //! the answer begins after the question has arrived, which keeps reads linearizable. A question
 //! that gets no answer is retried by its *owner*, the caller that has asked it.
 
+use super::forecast::{Forecast, ScriptId};
 use super::{Recipient, ShardAddress};
 use crate::batcher::{BatchSender, Batcher};
 use crate::cluster::Cluster;
@@ -36,16 +38,37 @@ struct Item {
     questions: Vec<Question>,
     /// The shard of one of the questions.
     shard: ShardId,
+    /// The first script, if the questions are scripts.
+    script: Option<ScriptId>,
     done: oneshot::Sender<Answers>,
+}
+
+/// What the questions of one query have in common.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Destination {
+    to: Recipient,
+    kind: Kind,
+}
+
+/// Each kind of question has queries of its own, so that it waits for nothing that another needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    /// Reads, scans and probes, which need no leader.
+    Reads,
+    /// Scripts that are expected to have no effects, and so to need a quorum round.
+    ReadingScripts,
+    /// Scripts whose effects are expected to be validated by an entry, in place of that round.
+    WritingScripts,
 }
 
 struct Sender {
     own_group: Option<Arc<dyn OwnGroup>>,
     /// The cluster, with the timeout of a command divided by [`TIME_DIVISOR`].
     cluster: Cluster,
+    forecast: Forecast,
 }
 
-/// The queues of questions, one for each recipient. Clones share them.
+/// The queues of questions, one for each [`Destination`]. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Queries(Arc<Batcher<Sender>>);
 
@@ -53,7 +76,11 @@ impl Queries {
     /// The timeout of `cluster` must be the timeout of a command.
     pub(crate) fn new(own_group: Option<Arc<dyn OwnGroup>>, cluster: &Cluster) -> Queries {
         let cluster = cluster.with_timeout(cluster.timeout() / TIME_DIVISOR);
-        Queries(Batcher::new(Sender { own_group, cluster }))
+        Queries(Batcher::new(Sender {
+            own_group,
+            cluster,
+            forecast: Forecast::default(),
+        }))
     }
 
     /// Returns the answers to the first questions, in their order. The list is empty if the query
@@ -72,12 +99,22 @@ impl Queries {
         questions: Vec<Question>,
     ) -> oneshot::Receiver<Answers> {
         let (done, receiver) = oneshot::channel();
+        let ShardAddress { to, shard } = address;
+        let script = questions.first().and_then(ScriptId::of);
+        let kind = match script {
+            None => Kind::Reads,
+            Some(script) if self.0.sender().forecast.expects_effects(script) => {
+                Kind::WritingScripts
+            }
+            Some(_) => Kind::ReadingScripts,
+        };
         let item = Item {
             questions,
-            shard: address.shard,
+            shard,
+            script,
             done,
         };
-        self.0.add(address.to, item);
+        self.0.add(Destination { to, kind }, item);
         receiver
     }
 
@@ -116,10 +153,10 @@ fn bytes(question: &Question) -> usize {
 }
 
 impl BatchSender for Sender {
-    type Destination = Recipient;
+    type Destination = Destination;
     type Item = Item;
 
-    fn fit(&self, _: Recipient, items: &VecDeque<Item>) -> usize {
+    fn fit(&self, _: Destination, items: &VecDeque<Item>) -> usize {
         let (mut count, mut size) = (0, 0);
         let fits = |item: &&Item| {
             count += item.questions.len();
@@ -129,7 +166,11 @@ impl BatchSender for Sender {
         items.iter().take_while(fits).count()
     }
 
-    async fn send(&self, to: Recipient, items: Vec<Item>) {
+    fn overlaps(&self) -> bool {
+        self.cluster.has_zone()
+    }
+
+    async fn send(&self, Destination { to, .. }: Destination, items: Vec<Item>) {
         if items.len() > 1 {
             world::mark!("read: several connections share a query");
         }
@@ -158,7 +199,7 @@ impl BatchSender for Sender {
         let take = |mut item: Item| {
             let count = item.questions.len();
             questions.append(&mut item.questions);
-            (count, item.done)
+            (count, item.script, item.done)
         };
         let owners: Vec<_> = items.into_iter().map(take).collect();
         let answer = match to {
@@ -184,8 +225,12 @@ impl BatchSender for Sender {
         if let Some(StepReply::Answered(answers)) = answer {
             permit.finish(admission.weight * answers.len() / count.max(1));
             let mut answers = answers.into_iter();
-            for (count, done) in owners {
-                let _ = done.send(Ok(answers.by_ref().take(count).collect()));
+            for (count, script, done) in owners {
+                let own: Vec<_> = answers.by_ref().take(count).collect();
+                if let Some((script, reply)) = script.zip(own.first()) {
+                    self.forecast.record(script, reply);
+                }
+                let _ = done.send(Ok(own));
             }
         }
     }

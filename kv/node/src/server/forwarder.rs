@@ -1,8 +1,12 @@
-//! Forwards writes to the leader, for clients that cannot reach it.
+//! Forwards writes to the leader, for clients that cannot reach it. A follower's own
+//! requests to its leader take the same link.
+
+mod leader_clock;
 
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
 use kv_wire::api::{CHANNEL, Response};
+use leader_clock::LeaderClock;
 use raft::protocol::NodeId;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,6 +19,7 @@ pub(super) struct Forwarder {
     limits: Limits,
     hello: HelloSource,
     link: Mutex<Option<(NodeId, Link)>>,
+    pub(super) leader_clock: LeaderClock,
 }
 
 impl Forwarder {
@@ -24,6 +29,7 @@ impl Forwarder {
             limits,
             hello,
             link: Mutex::default(),
+            leader_clock: LeaderClock::default(),
         }
     }
 

@@ -8,6 +8,7 @@ mod feeds;
 mod jobs;
 mod keys;
 mod locks;
+mod near;
 mod peers;
 mod places;
 mod questions;
@@ -128,6 +129,9 @@ impl Service for KvService {
                 };
                 asked.answer(&body).await.to_bytes()
             }),
+            kv_wire::near::CHANNEL => {
+                Box::pin(async move { service.answer_near(body, deadline).await })
+            }
             super::peers::CHANNEL => Box::pin(async move { service.answer_peer(&body) }),
             level::CHANNEL => Box::pin(async move { service.build(&body).to_bytes() }),
             kv_machine::wire::backups::CHANNEL => {
