@@ -13,6 +13,8 @@
 //!   in several shards as one snapshot.
 //! - `writes` executes writes. `shape` classifies them for routing, `admission` delays them under
 //!   overload, and `in_doubt` has the earlier ones whose outcome is unknown.
+//! - `mixed` executes a pipeline's reads and writes together: in one entry, or if they keep
+//!   changing their group, in a transaction that `spread` shares among pipelines.
 //! - `parts` splits a command on many keys by shard. `scans` scans and flushes whole shards.
 //! - `calls` makes any call to the [`Cluster`] within the command's time.
 //! - `port` hides the differences between the two Redis ports and the Rust client.
@@ -20,6 +22,7 @@
 mod admission;
 mod burst;
 mod calls;
+mod mixed;
 mod parts;
 mod port;
 mod read;
@@ -27,10 +30,12 @@ mod reads;
 mod scans;
 mod sent;
 mod shape;
+mod spread;
 mod together;
 mod writes;
 
 pub use burst::{Burst, JoinResult, RunSize};
+pub use mixed::{Mixed, Progress};
 // `are_spread` and `one_slot` check whether keys are in one hash slot.
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;
@@ -49,6 +54,7 @@ use crate::route::RetryReason;
 use crate::shared::{Entries, Queries};
 use crate::timeouts::CommandTime;
 use kv_wire::Outcome;
+use spread::SpreadPipelines;
 use std::sync::{Arc, OnceLock};
 
 /// Executes commands on keys. All connections of a server share one engine, which lets their
@@ -64,9 +70,8 @@ pub struct Engine {
     queries: Queries,
     /// Executes the scripts, transactions and other commands that may need locks.
     jobs: Jobs,
-    /// Counts the pipelines whose writes alternate between groups: each holds a clone. While they
-    /// are few, each is committed as one transaction. Many do better by sharing log entries.
-    spread_pipelines: Arc<()>,
+    /// The pipelines over several groups that wait for their next shared transaction.
+    spread: Arc<SpreadPipelines>,
     /// The number of shards, once the controllers have reported it. It never changes.
     shards: OnceLock<u32>,
 }
@@ -129,11 +134,11 @@ impl Engine {
         let queries = Queries::new(own_group.clone(), &cluster);
         Arc::new(Engine {
             jobs: Jobs::new(cluster.clone(), entries.clone(), queries.clone()),
+            spread: SpreadPipelines::new(cluster.clone()),
             cluster,
             own_group,
             entries,
             queries,
-            spread_pipelines: Arc::default(),
             shards: OnceLock::new(),
         })
     }

@@ -77,10 +77,11 @@ table! {
     RunPops = 16, least 1;
     /// Bytes of the runs of several connections that share a log entry.
     SharedRunBytes = 256 << 10, least 64;
-    /// Runs to different groups that take no longer than a transaction. More become one.
-    FewRuns = 4, least 1;
-    /// Pipelines of a port that may do so. The runs of more share their entries, which is cheaper.
-    FewPipelines = 8, least 1;
+    /// Runs to different groups that take no more round trips than the locks and the commit of a
+    /// transaction. More become one.
+    FewRuns = 3, least 1;
+    /// Consecutive reads that go along with the writes beside them. More get a query.
+    LoggedReads = 32, least 1;
     /// Scripts and writes that share a transaction batch.
     BatchScripts = 256, least 1;
     /// Scripts that the cluster keeps although only `EVAL` has brought them.
@@ -169,7 +170,8 @@ table! {
 
     /// Rows in one chunk of a moving shard.
     ChunkRows = 1024, least 8;
-    /// Chunks that one answer to the new owner may have, as long as they are short.
+    /// Chunks that one answer to the new owner may have, as long as they are short. Also the
+    /// answers that the new owner may fetch at a time, and those that it may commit at a time.
     AnswerChunks = 16, least 1;
     /// Bytes of changes that are noted for a moving shard, however small it is. Beyond, its copy
     /// begins anew.

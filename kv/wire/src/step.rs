@@ -163,6 +163,15 @@ pub enum LockOwner {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AtomicWrite(#[serde(deserialize_with = "bounded")] pub Vec<Op>);
 
+/// The read that these operations consist of, if they are a single one. A share has such "writes"
+/// for the reads that a pipeline has between its writes.
+pub fn lone_read(ops: &[Op]) -> Option<&kv_redis::Read> {
+    match ops {
+        [Op::Redis(kv_redis::Op::Read(read))] => Some(read),
+        _ => None,
+    }
+}
+
 /// The answer to a [`Step`], or to a [`Call`](crate::txn::Call).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepReply {

@@ -1,7 +1,8 @@
 //! The fast path of a command: into the next shared entry or query of its group, without a future
 //! of its own.
 //!
-//! A *burst* is the consecutive reads, writes or scripts of a connection that go to one group. The
+//! A *burst* is the consecutive reads, writes or scripts of a connection that go to one group. A
+//! burst of writes also has the few reads between and beside them, which its entry executes. The
 //! connection adds commands with the `join_` methods, calls [`Context::send`], and polls for the
 //! results (`sent.rs`). A command that the burst leaves without a result has had no effect. The
 //! connection retries it as [`Work`](super::Work), with the
@@ -9,9 +10,9 @@
 
 use super::Context;
 use super::port::one_slot;
-use super::sent::{BurstTarget, PendingReply, SentBurst};
+use super::sent::{BurstTarget, PendingReply, SentBurst, which_read};
 use crate::job::Job;
-use crate::route::{Kind, Route, SenderView, route};
+use crate::route::{Kind, Route, SenderView, Span, route};
 use crate::shared::Recipient;
 use crate::timeouts::StepDeadline;
 use bytes::Bytes;
@@ -34,6 +35,12 @@ pub struct Burst {
     /// The scripts, [encoded](Job::encode) for the leader.
     scripts: Vec<Bytes>,
     size: RunSize,
+    /// Reads and writes do not share this burst.
+    is_unmixed: bool,
+    /// Some of `writes` are reads.
+    is_mixed: bool,
+    /// How many of `writes` are reads after the last write.
+    last_reads: usize,
 }
 
 /// Whether a burst has taken a command.
@@ -73,12 +80,35 @@ impl RunSize {
 }
 
 impl Burst {
+    /// Creates a burst. With `may_mix`, reads may go along with its writes.
+    pub fn new(may_mix: bool) -> Burst {
+        Burst {
+            is_unmixed: !may_mix,
+            ..Burst::default()
+        }
+    }
+
+    /// Removes the reads after the last write if they are so many that they get a query. Returns
+    /// how many it has removed.
+    pub fn shed_reads(&mut self) -> usize {
+        if self.last_reads <= Threshold::LoggedReads.get() {
+            return 0;
+        }
+        self.writes.truncate(self.writes.len() - self.last_reads);
+        std::mem::take(&mut self.last_reads)
+    }
+
     fn len(&self) -> usize {
         self.writes.len() + self.reads.len() + self.scripts()
     }
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether the burst has no write and no script.
+    pub fn has_only_reads(&self) -> bool {
+        self.writes.is_empty() && self.scripts.is_empty()
     }
 
     pub fn scripts(&self) -> usize {
@@ -89,9 +119,10 @@ impl Burst {
 impl Context<'_> {
     /// Offers a read to a burst. With `read_only`, a follower may answer on the cluster port.
     pub fn join_read(self, burst: &mut Burst, read: Read, read_only: bool) -> JoinResult {
-        // The burst has commands of another kind.
-        if burst.reads.len() < burst.len() {
+        if !burst.scripts.is_empty() {
             return JoinResult::Next;
+        } else if !burst.writes.is_empty() {
+            return self.join_after_writes(burst, read);
         }
         let slot = match &read {
             Read::Get(key) => Some(slot::slot(key)),
@@ -110,9 +141,58 @@ impl Context<'_> {
         JoinResult::Yes
     }
 
+    /// Offers a read to a burst of writes. It takes one more than may follow its last write, by
+    /// which [`Burst::shed_reads`] knows that the series is long.
+    fn join_after_writes(self, burst: &mut Burst, read: Read) -> JoinResult {
+        if !self.may_mix(burst) {
+            return JoinResult::Next;
+        }
+        let ops = vec![Op::Redis(kv_redis::Op::Read(read))];
+        match self.shard_of_logged(&ops) {
+            // The burst has a target, so it needs no first one.
+            Some(shard) if self.matches_target(burst, shard, || None) => {}
+            _ => return JoinResult::No,
+        }
+        if !burst.size.add(&ops) {
+            return JoinResult::Next;
+        }
+        burst.writes.push(AtomicWrite(ops));
+        (burst.is_mixed, burst.last_reads) = (true, burst.last_reads + 1);
+        JoinResult::Yes
+    }
+
+    /// Whether a command of the other kind may follow the reads or writes of a burst.
+    fn may_mix(self, burst: &Burst) -> bool {
+        burst.reads.len().max(burst.last_reads) <= Threshold::LoggedReads.get()
+            && !burst.is_unmixed
+            && self.may_log_reads()
+    }
+
+    /// The lowest shard of a read, if an entry of one group can execute it.
+    fn shard_of_logged(self, ops: &[Op]) -> Option<ShardId> {
+        let (shard, shape) = self.shape_of(ops, self.known_shards()?, false).ok()?;
+        (shape.span != Span::Groups).then_some(shard)
+    }
+
+    /// The reads of a burst in the form for its entry. `None`: they do not suit one.
+    fn logged_reads(self, burst: &mut Burst) -> Option<Writes> {
+        let mut logged = Writes::new();
+        for question in &burst.reads {
+            let Question::Read(_, read) = question else {
+                return None;
+            };
+            let ops = vec![Op::Redis(kv_redis::Op::Read(read.clone()))];
+            self.shard_of_logged(&ops)?;
+            burst.size.add(&ops).then_some(())?;
+            logged.push(AtomicWrite(ops));
+        }
+        Some(logged)
+    }
+
     /// Offers a write to a burst.
     pub fn join_write(self, burst: &mut Burst, ops: Vec<Op>) -> JoinResult {
-        if burst.writes.len() < burst.len() {
+        let follows_reads = !burst.reads.is_empty() || burst.last_reads > 0;
+        if !burst.scripts.is_empty() || follows_reads && !self.may_mix(burst) {
             return JoinResult::Next;
         }
         // `false`: it is no `TentativeWrite`, which would need locks.
@@ -134,10 +214,19 @@ impl Context<'_> {
             || !self.matches_target(burst, shard, first)
         {
             return JoinResult::No;
+        }
+        if !burst.reads.is_empty() {
+            // The reads have chosen the target, and did not need what a write needs.
+            let logged = first().and_then(|_| self.logged_reads(burst));
+            let Some(logged) = logged.filter(|_| burst.size.add(&ops)) else {
+                return JoinResult::Next;
+            };
+            (burst.reads, burst.writes, burst.is_mixed) = (Vec::new(), logged, true);
         } else if !burst.size.add(&ops) {
             return JoinResult::Next;
         }
         burst.writes.push(AtomicWrite(ops));
+        burst.last_reads = 0;
         JoinResult::Yes
     }
 
@@ -175,7 +264,7 @@ impl Context<'_> {
     }
 
     /// Whether the caller has no in-doubt write.
-    fn is_settled(self) -> bool {
+    pub(super) fn is_settled(self) -> bool {
         self.caller.in_doubt.first().is_none()
     }
 
@@ -205,6 +294,10 @@ impl Context<'_> {
     pub fn send(self, burst: Burst) -> Option<SentBurst> {
         let (count, target) = (burst.len(), burst.target?);
         let (queries, address) = (&self.engine.queries, target.address());
+        let is_read = match burst.is_mixed {
+            true => which_read(&burst.writes),
+            false => Vec::new(),
+        };
         let awaited = if !burst.writes.is_empty() {
             let (run, deadline) = (Share::Run(burst.writes), target.step_deadline.until());
             PendingReply::Writes(self.engine.entries.add(address, run, deadline))
@@ -217,6 +310,7 @@ impl Context<'_> {
             target,
             awaited,
             count,
+            is_read,
         })
     }
 }

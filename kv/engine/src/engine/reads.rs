@@ -23,9 +23,8 @@ use world::clock::timeout;
 
 /// Most reads of one connection in a query, after a query has left one of its reads open.
 const AFTER_OPEN: usize = 32;
-/// A pipeline that changes its group more often than this many times [`Threshold::FewRuns`] is read
-/// as one snapshot.
-const MANY_RUNS: usize = 4;
+/// The requests that a snapshot makes one after the other. Reads that would need more become one.
+const PASSES: usize = 2;
 
 /// Consecutive reads. The result has the replies to the first ones, and a long reply is a failure.
 /// If the result is empty, the caller has to execute the first read as a [`Read`].
@@ -60,8 +59,15 @@ impl Work for Reads<'_> {
             is_one || a == b || context.destination(*a) == context.destination(*b)
         });
         let run = runs.next().unwrap_or_default();
-        let is_spread =
-            !*self.has_failed && runs.nth(MANY_RUNS * Threshold::FewRuns.get()).is_some();
+        // A read of several slots takes two passes by itself.
+        let is_part = |read: &&kv_redis::Read| context.is_divisible(read) || shard(read).is_some();
+        let further = self.reads[read_shards.len()..].iter().take(PASSES);
+        let further = further.take_while(is_part).count();
+        let requests = usize::from(!run.is_empty())
+            + runs.take(PASSES).count()
+            + further
+            + usize::from(further > 0);
+        let is_spread = !*self.has_failed && requests > PASSES;
         match (run.first()).and_then(|shard| context.shared_with(*shard, self.read_only)) {
             Some((to, _)) if !is_spread => self.in_shared_query(context, to, run).await,
             _ if *self.has_failed || self.reads.len() == 1 => Vec::new(),
@@ -146,12 +152,9 @@ impl Reads<'_> {
     async fn at_one_moment(self, context: Context<'_>) -> Replies {
         // Most of the time is kept for reading them alone: one shard may be down, and others not.
         let limit = Threshold::LongReply.get();
-        let together = context.read_together(self.reads, self.read_only, limit);
-        let together = timeout(context.caller.time.timeout() / 4, together).await;
-        let (replies, tried) = together
-            .ok()
-            .flatten()
-            .unwrap_or((Vec::new(), self.reads.len()));
+        let together = context.read_together(self.reads);
+        let together = timeout(context.caller.time.timeout() / 8, together).await;
+        let (replies, tried) = together.unwrap_or((Vec::new(), self.reads.len()));
         *self.has_failed = 4 * replies.len() < tried;
         let within = |reply: Reply| match reply.size() {
             bytes if bytes > limit => Err(Failure::ReplyTooLong(bytes as u64)),

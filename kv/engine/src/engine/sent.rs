@@ -15,7 +15,7 @@ use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_wire::api::Outcome;
 use kv_wire::question::QuestionReply;
-use kv_wire::step::{Share, WriteResult};
+use kv_wire::step::{AtomicWrite, Share, WriteResult, lone_read};
 use kv_wire::txn::effects::Effects;
 use std::pin::Pin;
 use std::task::{Poll, ready};
@@ -48,6 +48,31 @@ pub struct SentBurst {
     pub(super) awaited: PendingReply,
     /// The number of commands in the burst.
     pub(super) count: usize,
+    /// For each command, whether it is a read. Empty unless the burst has both reads and writes.
+    pub(super) is_read: Vec<bool>,
+}
+
+/// For each command of an entry or a transaction, whether it is a read.
+pub(super) fn which_read(commands: &[AtomicWrite]) -> Vec<bool> {
+    Vec::from_iter(
+        commands
+            .iter()
+            .map(|command| lone_read(&command.0).is_some()),
+    )
+}
+
+/// The failures of reads and writes whose common request has failed, up to the last write. A read
+/// before that is not retried, because it could see that write. The reads after it are.
+pub(super) fn failures(failure: &Failure, is_read: &[bool]) -> Vec<Failure> {
+    let count = is_read
+        .iter()
+        .rposition(|is_read| !is_read)
+        .map_or(0, |last| last + 1);
+    let each = is_read[..count].iter().map(|is_read| match is_read {
+        true => failure.clone().of_a_read(),
+        false => failure.clone(),
+    });
+    each.collect()
 }
 
 type EntryReceiver = Receiver<Result<ShareOutcome, Failure>>;
@@ -73,7 +98,8 @@ pub(super) enum PendingReply {
 pub enum BurstResult {
     /// The reply to a read.
     Reply(Reply),
-    /// The outcomes of a write or a script. A plain `SET` that has succeeded has none.
+    /// The outcomes of a write, a script, or a read that went with writes and so cannot be
+    /// repeated. A plain `SET` that has succeeded has none.
     Written(Vec<Outcome>),
     /// The command has failed, and is not retried.
     Failed(Failure),
@@ -94,6 +120,8 @@ enum ResultSource {
     Scripts(IntoIter<Vec<Outcome>>),
     /// One failure, and the number of commands that are still to get it.
     Failed(Failure, usize),
+    /// A failure for each of the first commands.
+    Failures(IntoIter<Failure>),
 }
 
 impl Iterator for BurstResults {
@@ -116,6 +144,7 @@ impl Iterator for BurstResults {
                 *left = left.checked_sub(1)?;
                 BurstResult::Failed(failure.clone())
             }
+            ResultSource::Failures(failures) => BurstResult::Failed(failures.next()?),
         })
     }
 }
@@ -138,6 +167,7 @@ impl Context<'_> {
             target,
             awaited,
             count,
+            is_read,
         } = sent;
         let mut poll_entry = |entry: &mut EntryReceiver| {
             let outcome = ready!(Pin::new(entry).poll(cx));
@@ -158,7 +188,8 @@ impl Context<'_> {
                 Ok((written, retry)) => {
                     ResultSource::Writes(written.into_iter(), retry.map(|(reason, _)| reason))
                 }
-                Err(failure) => ResultSource::Failed(failure, *count),
+                Err(failure) if is_read.is_empty() => ResultSource::Failed(failure, *count),
+                Err(failure) => ResultSource::Failures(failures(&failure, is_read).into_iter()),
             },
             PendingReply::Scripts(receiver) => {
                 let execution = match ready!(Pin::new(receiver).poll(cx)) {

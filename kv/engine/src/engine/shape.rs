@@ -77,12 +77,19 @@ impl Context<'_> {
             ),
             false => self.span(ops, shards)?,
         };
-        let reads = |op: &Op| matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. });
+        let reads = |op: &Op| match op {
+            Op::Redis(kv_redis::Op::Read(_)) => true,
+            // Only a coordinator compares versions without an entry, and that needs sessions.
+            Op::Expect { .. } => self.has_sessions(),
+            _ => false,
+        };
+        // The Rust client sends one entry wherever that is allowed.
+        let may_be_read = span == Span::Groups || self.caller.port != Port::Library;
         let shape = WorkShape {
             kind,
             span,
             is_large,
-            only_reads: span == Span::Groups && ops.iter().all(reads),
+            only_reads: may_be_read && ops.iter().all(reads),
         };
         Ok((session_shard, shape))
     }

@@ -3,7 +3,10 @@
 //! These are the writes that a burst has not taken or not finished, and writes of the Rust client.
 //! The first remaining write goes through the retry loop. Where its route allows, it takes the
 //! following ones along: consecutive writes to one group are a *run*, and share a request.
+//! Writes that keep changing their group have been offered to `mixed.rs` before, and are offered
+//! again after each one that has taken another route.
 
+use super::mixed::outcomes_of;
 use super::port::Port;
 use super::{Context, Work};
 use crate::cluster::{Cluster, ReplyFits};
@@ -14,11 +17,11 @@ use crate::retry_loop::{RoutedTask, follow_routes};
 use crate::route::{Kind, RetryReason, Route, SenderView, Span, WorkShape};
 use crate::shared::ShardAddress;
 use ctrler_client::config::ShardId;
-use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome, check_write};
 use kv_wire::slot;
-use kv_wire::step::{AtomicWrite, Share, WriteResult};
+use kv_wire::step::{AtomicWrite, Share};
+use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -53,9 +56,11 @@ struct WriteTask<'a> {
     retry_reason: Option<RetryReason>,
     /// The reply budget, if this is a [`TentativeWrite`].
     budget: Option<Arc<ReplyBudget>>,
-    /// While this is held, the writes count among the pipelines that alternate between groups.
-    /// [`WriteTask::as_transaction`] makes a transaction only while those are few.
-    spread_token: Option<Arc<()>>,
+    /// No shared transaction of these writes has failed as a whole.
+    may_transact: bool,
+    /// The last result has come from another route than [`Route::Shared`]. The obstacle that kept
+    /// the writes out of a shared transaction may be past.
+    has_left_runs: bool,
     /// The first remaining write has found its keys locked or changing.
     is_contended: bool,
 }
@@ -111,17 +116,10 @@ async fn write_each(
         first: (0, WorkShape::new(Kind::Write, Span::Shard)),
         retry_reason: context.caller.retry_reason,
         budget,
-        spread_token: None,
+        may_transact: true,
+        has_left_runs: false,
         is_contended: false,
     };
-    // Runs go one after the other, so a pipeline that keeps changing its group would take a round
-    // trip for nearly every write.
-    if task.remaining.len() > Threshold::FewRuns.get()
-        && context.has_sessions()
-        && !context.engine.cluster.has_one_group()
-    {
-        Box::pin(task.as_transaction()).await;
-    }
     // Each iteration gives at least one write its result.
     while let Some(AtomicWrite(ops)) = task.remaining.front() {
         let result = match task.shape_of(ops) {
@@ -133,6 +131,12 @@ async fn write_each(
         };
         if let Err(failure) = result {
             task.end_first(Err(failure));
+        }
+        if std::mem::take(&mut task.has_left_runs)
+            && task.may_transact
+            && task.remaining.len() > Threshold::FewRuns.get()
+        {
+            Box::pin(task.as_transaction()).await;
         }
     }
     task.results
@@ -237,12 +241,7 @@ impl WriteTask<'_> {
             return Err(RetryReason::Limit.into());
         }
         let has_advanced = !written.is_empty();
-        // A plain SET that succeeds has no outcomes in the entry's result.
-        let outcomes = |written: WriteResult| match written {
-            Ok(none) if none.is_empty() => Ok(vec![Outcome::Reply(Reply::ok())]),
-            written => written.map_err(Failure::Full),
-        };
-        self.results.extend(written.into_iter().map(outcomes));
+        self.results.extend(written.into_iter().map(outcomes_of));
         let Some((reason, left)) = retry else {
             return Ok(());
         };
@@ -310,6 +309,7 @@ impl WriteTask<'_> {
                 .into_iter()
                 .for_each(|result| self.end_first(result)),
         }
+        self.has_left_runs = true;
         Ok(())
     }
 
@@ -319,9 +319,14 @@ impl WriteTask<'_> {
             Some(budget) => PlainJob::with_budget(ops, budget.clone()),
             None => PlainJob::new(ops),
         };
-        let follows = |AtomicWrite(ops): &AtomicWrite| -> Option<Arc<dyn Job>> {
+        // A sequence of several jobs counts as contended, which would give free keys a leader hint.
+        let keys = self.remaining[0].0.iter().flat_map(Op::key_list);
+        let is_free = self.first.1.span == Span::Groups
+            && !self.is_contended
+            && !self.context.has_leader_hint(keys);
+        let follows = move |AtomicWrite(ops): &AtomicWrite| -> Option<Arc<dyn Job>> {
             let (_, shape) = self.shape_of(ops).ok()?;
-            (self.first.1.kind == Kind::Write && shape.kind == Kind::Write)
+            (!is_free && self.first.1.kind == Kind::Write && shape.kind == Kind::Write)
                 .then(|| PlainJob::new(ops.clone()) as _)
         };
         std::iter::once(first).chain(self.remaining.iter().skip(1).map_while(follows))
@@ -330,6 +335,28 @@ impl WriteTask<'_> {
     /// Executes a read-only transaction on [`Route::Unlocked`]. An empty list of outcomes means
     /// that its replies do not fit into the budget.
     async fn read_unlocked(&self, named: &[ShardId], ops: &[Op]) -> Outcomes {
+        let plain = |op: &Op| match op {
+            Op::Redis(kv_redis::Op::Read(read)) => Some(read.clone()),
+            _ => None,
+        };
+        let slot = (ops.iter().flat_map(Op::key_list).next()).map(|key| slot::slot(key));
+        let reads: Option<Vec<_>> = ops.iter().map(plain).collect();
+        // The reads of one shard are atomic in a single query.
+        if self.first.1.span == Span::Shard
+            && let Some((slot, reads)) = slot.zip(reads)
+        {
+            let limit = (self.budget.as_ref())
+                .map_or(Threshold::LongReply.get(), |budget| budget.uncharged_bytes);
+            // `false`: on the cluster port only the leader answers a transaction.
+            match self.context.read_in(slot, reads, false, limit).await {
+                Ok(replies) => return Ok(replies.into_iter().map(Outcome::Reply).collect()),
+                Err(Failure::ReplyTooLong(_) | Failure::TooHeavy | Failure::Invalid(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        if !self.context.has_sessions() {
+            return Err(RetryReason::Limit.into());
+        }
         world::mark!("read: a transaction over groups takes no locks");
         let fits: ReplyFits =
             (self.budget.as_ref()).map_or(Arc::new(|_| true), ReplyBudget::as_closure);
@@ -348,55 +375,21 @@ impl WriteTask<'_> {
         }
     }
 
-    /// Executes a pipeline that alternates between groups as one transaction, if that is quicker
-    /// than run after run. If one of the writes fails, or the transaction is refused, all of them
-    /// remain, and take their usual routes.
+    /// Executes the first remaining writes in a shared transaction, if that takes fewer round trips
+    /// than their runs.
     async fn as_transaction(&mut self) {
-        let context = self.context;
-        // Only uncontended writes of a single shard qualify: the transaction waits for no lock.
-        let shard_of = |AtomicWrite(ops): &AtomicWrite| {
-            let (session_shard, work) = self.shape_of(ops).ok()?;
-            // A key with a leader hint was contended lately.
-            let is_noted = context.has_leader_hint(ops.iter().flat_map(Op::key_list));
-            (work.span == Span::Shard && !is_noted).then_some(session_shard)
-        };
-        let Some(session_shards) = self
+        let writes = self
             .remaining
             .iter()
-            .map(shard_of)
-            .collect::<Option<Vec<ShardId>>>()
-        else {
+            .map(|write| Cow::Borrowed(&write.0[..]));
+        let Some(mixed) = self.context.plan_mixed(writes, true) else {
             return;
         };
-        let mut runs = Vec::from_iter(
-            session_shards
-                .iter()
-                .map(|shard| context.destination(*shard)),
-        );
-        runs.dedup();
-        // A transaction takes two entries for each group, and the runs take one each.
-        let parts = BTreeSet::from_iter(&runs).len();
-        if runs.len() <= Threshold::FewRuns.get().max(2 * parts) {
-            return;
+        let progress = mixed.execute(self.context).await;
+        self.may_transact = progress.retry_reason != Some(RetryReason::Unshared);
+        self.retry_reason = progress.retry_reason;
+        for result in progress.results {
+            self.end_first(result);
         }
-        // The runs of many such pipelines share their entries, which is cheaper.
-        let spread = self
-            .spread_token
-            .insert(context.engine.spread_pipelines.clone());
-        if Arc::strong_count(spread) - 1 > Threshold::FewPipelines.get()
-            || context.settle().await.is_err()
-        {
-            return;
-        }
-        world::mark!("write: a pipeline becomes a transaction");
-        let writes = &*self.remaining.make_contiguous();
-        let together = |cluster: Cluster| async move { cluster.write_together(writes).await };
-        self.results = match context.call(&session_shards, together).await {
-            Ok(Some(each)) => each.into_iter().map(Ok).collect(),
-            Err(unknown @ Failure::Unknown(..)) => vec![Err(unknown); session_shards.len()],
-            // Nothing has taken effect, and the reason may concern only some of the writes.
-            Ok(None) | Err(_) => return,
-        };
-        self.remaining.clear();
     }
 }

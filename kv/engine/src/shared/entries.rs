@@ -11,6 +11,9 @@
 //!
 //! Shares that [copy](Work::Copies) stored values have entries of their own. So other writes do not
 //! wait until these are admitted, and quick writes do not raise the admission limit of slow ones.
+//!
+//! A run may have reads between its writes. The session stores their replies, and has little room.
+//! So an entry gets only as many reads as would have fitted lately.
 
 use super::{Recipient, ShardAddress, TimeClass};
 use crate::batcher::{BatchSender, Batcher};
@@ -27,11 +30,14 @@ use futures_util::future::join_all;
 use kv_redis::Words;
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op};
+use kv_wire::execute::reply_bytes;
 use kv_wire::step::{
     AtomicWrite, MAX_RUN, Obstacle, SHARED_RUNS, Share, ShareResult, Step, StepReply, WriteResult,
+    lone_read,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 use world::admission::{Refusal, Request, Work};
@@ -41,6 +47,9 @@ use world::sync::lock;
 /// After this long, stop sending other shards' writes through this shard's session. It may be
 /// stuck.
 const SLOW: Duration = Duration::from_millis(100);
+/// The bytes that the replies to the reads of one entry are expected to have at most. That is half
+/// of what a session stores for an entry.
+const READ_BYTES: usize = 32 << 10;
 
 /// The results of the first writes of a share. If the entry has not executed the whole share, the
 /// second member has the retry reason and the remaining writes, which have had no effect.
@@ -75,6 +84,8 @@ struct Sender {
     /// entry does not reach costs its owner a round trip, so thousands of them would cost more than
     /// the copies.
     most_copies: Mutex<BTreeMap<Recipient, usize>>,
+    /// The bytes that the reply to a read in an entry is expected to have.
+    reply_bytes: AtomicUsize,
 }
 
 /// What the shares of one entry have in common.
@@ -108,6 +119,7 @@ impl Entries {
             cluster,
             slow: Mutex::default(),
             most_copies: Mutex::default(),
+            reply_bytes: AtomicUsize::new(0),
         });
         Entries { batcher, timeout }
     }
@@ -155,6 +167,7 @@ impl BatchSender for Sender {
 
     fn fit(&self, Destination { to, work, .. }: Destination, items: &VecDeque<Item>) -> usize {
         let (mut writes, mut ops, mut pops, mut bytes) = (0, 0, 0, 0);
+        let (mut reads, reply_bytes) = (0, self.reply_bytes.load(Relaxed));
         let fits = |Item { share, .. }: &&Item| {
             let share_ops = || share.writes().iter().flat_map(|write| &write.0);
             writes += share.writes().len().max(1);
@@ -166,7 +179,13 @@ impl BatchSender for Sender {
                 .filter(|w| Words::returns_elements(w))
                 .count();
             bytes += share.bytes();
+            reads += share
+                .writes()
+                .iter()
+                .filter(|write| lone_read(&write.0).is_some())
+                .count();
             writes <= SHARED_RUNS * MAX_RUN
+                && reads * reply_bytes <= READ_BYTES
                 && ops <= SHARED_RUNS * MAX_BATCH
                 && pops <= SHARED_RUNS * Threshold::RunPops.get()
                 && bytes <= Threshold::SharedRunBytes.get()
@@ -177,6 +196,10 @@ impl BatchSender for Sender {
         };
         let first = items.iter().take(most.unwrap_or(usize::MAX));
         first.take_while(fits).count()
+    }
+
+    fn overlaps(&self) -> bool {
+        self.cluster.has_zone()
     }
 
     async fn send(&self, destination: Destination, mut items: Vec<Item>) {
@@ -267,6 +290,7 @@ impl BatchSender for Sender {
                 if work == Work::Copies {
                     self.resize_copies(destination.to, share_results, &lengths);
                 }
+                self.note_replies(step.shares(), share_results);
                 let done = |(written, obstacle): &ShareResult| {
                     written.len() + usize::from(*obstacle == Some(Obstacle::Heavy))
                 };
@@ -336,6 +360,24 @@ impl Sender {
             most.insert(to, (2 * reached).max(2));
         } else if let Some(most) = most.get_mut(&to) {
             *most = (2 * share_results.len()).max(*most);
+        }
+    }
+
+    /// Adapts the expected size of a read's reply to those of an entry. It rises at once, and falls
+    /// slowly.
+    fn note_replies(&self, shares: &[Share], share_results: &[ShareResult]) {
+        let (mut reads, mut bytes) = (0_usize, 0_usize);
+        for (share, (written, _)) in shares.iter().zip(share_results) {
+            for (AtomicWrite(ops), result) in share.writes().iter().zip(written) {
+                if let (Some(_), Ok(outcomes)) = (lone_read(ops), result) {
+                    (reads, bytes) = (reads + 1, bytes + reply_bytes(outcomes));
+                }
+            }
+        }
+        if let Some(mean) = bytes.checked_div(reads) {
+            world::mark!("read: it goes into the entry of the writes beside it");
+            let earlier = self.reply_bytes.load(Relaxed);
+            self.reply_bytes.store(mean.max(earlier * 3 / 4), Relaxed);
         }
     }
 

@@ -13,7 +13,9 @@ use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::is_heavy;
 use kv_wire::read_only::{self, READ_ONLY};
 use kv_wire::slot;
-use kv_wire::step::{AtomicWrite, MAX_RUN, Obstacle, Share, ShareResult, StepReply, WriteResult};
+use kv_wire::step::{
+    AtomicWrite, MAX_RUN, Obstacle, Share, ShareResult, StepReply, WriteResult, lone_read,
+};
 use kv_wire::txn::claims;
 use kv_wire::txn::effects::Effects;
 use raft::LogPosition;
@@ -162,6 +164,9 @@ impl KvMachine {
         };
         if let Some(obstacle) = obstacle {
             return Ok(Err(obstacle));
+        }
+        if let Some(read) = lone_read(ops) {
+            self.keys.note_logged(read);
         }
         let is_read_only = match &across {
             None => self.shards.is_read_only(shard),

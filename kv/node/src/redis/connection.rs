@@ -4,10 +4,10 @@
 //! [`ClientState`], which has the engine execute it.
 //!
 //! The commands of a pipeline take effect one after the other, mostly in a [`burst`]. Outside a
-//! burst, consecutive writes still share a log entry, consecutive scripts are executed together,
-//! and consecutive reads are served at one moment. When the kind of command changes, the connection
-//! waits for the earlier commands. A read with a long reply takes effect only when it is repeated,
-//! so no later command begins before that.
+//! burst, consecutive writes and the reads among them still share a log entry or a transaction,
+//! consecutive scripts are executed together, and consecutive reads are served at one moment. Any
+//! other command waits for the earlier ones. A read with a long reply takes effect only when it is
+//! repeated, so no later command is executed before that.
 //!
 //! Many clients send a whole pipeline before they read a reply. While such a client takes no
 //! replies, no command is begun, and what it sends is kept as a *backlog*, because requests are

@@ -66,6 +66,12 @@ fn limited<'a>(
     all.filter(|(_, limit)| limit.needs_size())
 }
 
+/// Whether a read counts as a use of its keys. One that only inspects them does not.
+pub(super) fn is_use(read: &kv_redis::Read) -> bool {
+    use kv_redis::Read::{Exists, Memory, Remaining, Type};
+    !matches!(read, Exists(_) | Type(_) | Remaining { .. } | Memory(_))
+}
+
 impl Keys {
     /// Bytes of a database that has a limit, as far as it is weighed.
     pub(crate) fn weight(&self, shard: ShardId, database: u8) -> u64 {
@@ -114,9 +120,23 @@ impl Keys {
     /// Counts the keys of a claim as read, for eviction. Every member applies the lock, so none
     /// reports these reads to another.
     pub(crate) fn note_locked(&mut self, claim: &kv_wire::txn::Claim) {
+        self.note_applied(claim.keys.keys());
+    }
+
+    /// Does the same for a read in a log entry, whose keys also count towards the hot keys.
+    pub(crate) fn note_logged(&mut self, read: &kv_redis::Read) {
+        if is_use(read) {
+            let keys = read.key_list();
+            keys.iter()
+                .for_each(|key| self.shared.heat.note(key, false));
+            self.note_applied(keys);
+        }
+    }
+
+    fn note_applied<'a>(&mut self, keys: impl IntoIterator<Item = &'a Bytes>) {
         let usage = self.usage.get_mut();
         let databases = u32::from(usage.of_reads);
-        for key in claim.keys.keys() {
+        for key in keys {
             if databases > 0 && databases >> database::of(key) & 1 == 1 {
                 usage.touch(key);
             }

@@ -2,6 +2,7 @@
 
 use super::Keys;
 use super::budget::Failure;
+use super::eviction::is_use;
 use super::view::View;
 use crate::features::shards::Shards;
 use crate::formats::locked::Locked;
@@ -103,13 +104,8 @@ impl Keys {
             let keys = reads.iter().flat_map(Read::key_list);
             return Ok(Err(Answer::Locked(keys.cloned().collect())));
         }
-        let is_use = |read: &&Read| {
-            !matches!(
-                read,
-                Read::Exists(_) | Read::Type(_) | Read::Remaining { .. } | Read::Memory(_)
-            )
-        };
-        self.note_reads(reads.iter().filter(is_use).flat_map(Read::key_list));
+        let uses = reads.iter().filter(|read| is_use(read));
+        self.note_reads(uses.flat_map(Read::key_list));
         let now_ms = here.time(now_ms);
         let target = shards.target(shard, here, now_ms, self.counters(shard).more.created);
         let mut view = View::of(rows, target);

@@ -206,7 +206,7 @@ impl ClientState {
         // The context is reused, so remove the extra time that an earlier transaction has got.
         self.burst.context.keep_waiting(None);
         self.burst.state = State::Open(OpenBurst {
-            burst: Default::default(),
+            burst: kv_engine::Burst::new(self.mixing.has_reads(self.burst.began)),
             parse_context: self.parse_context(),
             queued: None,
         });
@@ -236,7 +236,7 @@ impl ClientState {
         };
         // A write may have to wait for its invalidations, or for subscriptions that the shards do
         // not know yet. A burst does neither.
-        if burst.is_empty() && !matches!(op, Some(kv_redis::Op::Read(_))) {
+        if burst.has_only_reads() && !matches!(op, Some(kv_redis::Op::Read(_))) {
             let shared = &self.port.shared;
             (!shared.tracking.is_used() && shared.hub.registry().is_settled()).then_some(())?;
         }
@@ -324,12 +324,14 @@ impl ClientState {
     }
 
     /// Whether an operation may join a burst: the user may send it, and it neither blocks, reads
-    /// keys that it does not name, publishes on the cluster port, nor might exceed `maxmemory`.
+    /// keys that it does not name, publishes on the cluster port, might exceed `maxmemory`, nor is
+    /// a lone poll of a stream.
     fn is_ordinary(&self, op: &kv_redis::Op, command: &Command, request: &[Bytes]) -> bool {
         access::check_redis(&self.rights, op).is_ok()
             && (Blocking::of(op).is_none() && !op.words().is_some_and(Words::roams))
             && (self.port.kind == Kind::Proxy || op.message().is_none())
             && self.bytes_that_may_not_fit(command, request).is_none()
+            && self.lone_poll(op).is_none()
     }
 
     /// Gives up the open burst, and returns its requests so that they can begin one by one.
@@ -338,8 +340,8 @@ impl ClientState {
         self.burst.end(0, 0, None, None)
     }
 
-    /// Sends the open burst. Returns the requests that were not sent: those of a transaction
-    /// without its `EXEC`, or all if there was nothing to send.
+    /// Sends the open burst. Returns the requests that were not sent: many reads after the
+    /// last write, those of a transaction without its `EXEC`, or all if there was nothing to send.
     pub(in crate::redis) fn send_burst(&mut self) -> Vec<Unexecuted> {
         let Burst {
             context,
@@ -350,7 +352,10 @@ impl ClientState {
             ..
         } = &mut self.burst;
         let sent = match std::mem::replace(state, State::Idle) {
-            State::Open(open) if *joined > 0 => context.engine().send(open.burst),
+            State::Open(mut open) if *joined > 0 => {
+                *joined -= open.burst.shed_reads();
+                context.engine().send(open.burst)
+            }
             _ => None,
         };
         let Some(sent) = sent else {
@@ -441,6 +446,7 @@ impl ClientState {
         drop(tally);
         if first < requests.len() {
             world::mark!("burst: a command goes on alone");
+            self.mixing.note_stop(first, reason);
             // The time of the next command counts from the last reply.
             if first > 0 {
                 self.timeouts.replied(at);

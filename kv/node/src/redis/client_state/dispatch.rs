@@ -15,7 +15,6 @@ use crate::redis::errors::wrong_number;
 use crate::redis::scripts::{KeylessCommand, Task};
 use crate::redis::{remote, search};
 use bytes::Bytes;
-use kv_engine::are_spread;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, AllKeys, Command, Control, InTransaction, Pubsub, Remote};
@@ -268,6 +267,8 @@ impl ClientState {
         }
         if let Some(blocking) = Blocking::of(&op) {
             return self.block(blocking);
+        } else if let Some(poll) = self.lone_poll(&op) {
+            return self.dispatch_poll(poll, op);
         } else if op.words().is_some_and(Words::roams) {
             // The operation reads keys that it does not name, as `SORT … BY` does, so it is
             // executed like a script.
@@ -283,9 +284,7 @@ impl ClientState {
                 let op = kv_wire::Op::Redis(kv_redis::Op::Write(write));
                 self.write_with_value(vec![op], only_reply)
             }
-            // A write to several slots may take several log entries, and later commands must not
-            // come in between.
-            kv_redis::Op::Write(write) if are_spread(write.key_list()) => {
+            kv_redis::Op::Write(write) if self.goes_alone(&write.key_list()) => {
                 let context = self.context();
                 let command =
                     async move { Completion::counted(context.write_one(write).await).of_pop(pop) };

@@ -15,7 +15,9 @@ mod dispatch;
 mod echoes;
 mod login;
 mod maxmemory;
+mod mixed;
 mod piped;
+mod polls;
 mod publisher;
 mod queued;
 mod reads;
@@ -29,7 +31,8 @@ mod transaction;
 mod user;
 mod values;
 
-pub(super) use piped::WriteSlot;
+pub(super) use mixed::MixedEnd;
+pub(super) use piped::Slot;
 pub(super) use reads::Reads;
 pub(super) use requests::Unexecuted;
 
@@ -45,9 +48,11 @@ use super::pubsub::Announced;
 use burst::Burst;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
-use kv_engine::InDoubtWrites;
 use kv_engine::timeouts::Timeouts;
+use kv_engine::{InDoubtWrites, are_spread};
 use kv_redis::{Protocol, Reply, table};
+use kv_wire::capacity::UNADMITTED_KEYS;
+use mixed::Mixing;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use subscriber::Subscriber;
@@ -95,6 +100,8 @@ pub(super) struct ClientState {
     /// Reports the commands to the statistics, the slow log and monitors.
     calls: Calls,
     burst: Burst,
+    /// What has lately failed to go together, and is not tried for a while.
+    mixing: Mixing,
     /// MONITOR was sent: the lines that wait for this connection. This is no feed of a shard.
     feed: Option<Feed>,
     /// Set while the connection has subscriptions.
@@ -110,6 +117,8 @@ pub(super) struct ClientState {
     kept_waiting: Option<Instant>,
     /// The request that is being begun has arrived together with others.
     pub(super) is_pipelined: bool,
+    /// No other request has arrived before or after the one that is being begun.
+    pub(super) is_lone: bool,
     /// Set while `CLIENT TRACKING` is on.
     tracking_state: Option<Box<echoes::TrackingState>>,
     /// The number of commands so far that were not answered at once. Tracking identifies a command
@@ -137,11 +146,13 @@ impl ClientState {
                 in_doubt.clone(),
                 Rights::none(),
             )),
+            mixing: Mixing::default(),
             timeouts,
             in_doubt,
             prior_attempt: None,
             kept_waiting: None,
             is_pipelined: false,
+            is_lone: false,
             calls: Calls::new(port.instruments.clone(), client.clone()),
             feed: None,
             subscriber: None,
@@ -236,9 +247,12 @@ impl ClientState {
     }
 
     /// The context for a write that begins now. A `PUBLISH` may reach any group on either port.
+    /// So may a watched transaction that only reads, since only a coordinator checks a `WATCH`
+    /// without a log entry.
     fn context_for_write(&self, ops: &[kv_wire::Op]) -> CommandContext {
         match self.phase_of(ops) {
             Phase::Relay => self.relay_context(),
+            _ if transaction::is_watched_read(ops) => self.relay_context(),
             _ => self.context(),
         }
     }
@@ -248,6 +262,22 @@ impl ClientState {
         match self.port.kind == Kind::Cluster && ops.iter().any(is_slotless) {
             true => Phase::Relay,
             false => Phase::Write,
+        }
+    }
+
+    /// Whether a write of these keys is executed by itself, and not together with its neighbours in
+    /// the pipeline: its keys are in several slots, and are many, or the port refuses that.
+    fn goes_alone(&self, keys: &[&Bytes]) -> bool {
+        (self.port.kind == Kind::Cluster || keys.len() > UNADMITTED_KEYS)
+            && are_spread(keys.iter().copied())
+    }
+
+    /// The phase of a read. A connection that tracks keys begins no read beside its writes, whose
+    /// invalidations would use up the tracking of that read.
+    pub(super) fn read_phase(&self) -> Phase {
+        match self.tracking_state {
+            Some(_) => Phase::Read,
+            None => Phase::Write,
         }
     }
 

@@ -3,26 +3,36 @@
 //! itself, and gets its own reply.
 
 use super::queued::QueuedReplies;
+use super::reads::Reads;
 use super::{ClientState, Completion, PipelinedWrite};
 use crate::redis::command_context::{Outcomes, only_reply};
+use crate::redis::scripts::Pipeline;
+use kv_engine::RunSize;
 use kv_engine::pops::Pop;
 use kv_wire::step::AtomicWrite;
+use std::collections::VecDeque;
 use world::net::BoxFuture;
 
-/// A write, or the reply to a command between two writes.
-pub(in crate::redis) enum WriteSlot {
+/// What waits for the commands of its connection that are running.
+pub(in crate::redis) enum Slot {
     Write(PipelinedWrite),
+    Reads(Reads),
+    Scripts(Pipeline),
+    /// The reply is known, and only has to keep its place in the order.
     Ready(Box<Completion>),
 }
 
-/// What remains of a [`WriteSlot`] while the engine has its operations.
+/// What remains of a [`Slot`] while the engine has its operations.
 enum SlotInFlight {
     Write(Option<Box<QueuedReplies>>, Option<Pop>),
     Ready(Box<Completion>),
 }
 
 /// Makes the reply to a write from its outcomes. `queued` is set if the write is a transaction.
-fn write_completion(queued: Option<Box<QueuedReplies>>, outcomes: Outcomes) -> Completion {
+pub(super) fn write_completion(
+    queued: Option<Box<QueuedReplies>>,
+    outcomes: Outcomes,
+) -> Completion {
     let reply = match (outcomes, queued) {
         (Ok(outcomes), Some(queued)) => queued.reply(outcomes),
         (Ok(outcomes), None) => only_reply(outcomes),
@@ -46,26 +56,29 @@ impl ClientState {
         self.echoed(keys, false, Box::pin(write))
     }
 
-    /// Executes consecutive writes in their order. Returns one completion for each slot.
+    /// Takes as many of the first writes as fit into one log entry out of `queue`, and executes
+    /// them in their order. Returns one completion for each slot that it has taken.
     pub(in crate::redis) fn write_each(
         &self,
-        slots: impl ExactSizeIterator<Item = WriteSlot>,
+        queue: &mut VecDeque<Slot>,
     ) -> BoxFuture<Vec<Completion>> {
-        let (mut writes, mut first) = (Vec::with_capacity(slots.len()), None);
-        let place = |slot| match slot {
-            WriteSlot::Write(PipelinedWrite {
-                ops,
-                queued,
-                prior_attempt,
-                pop,
-            }) => {
-                first.get_or_insert(prior_attempt);
-                writes.push(AtomicWrite(ops));
-                SlotInFlight::Write(queued, pop)
-            }
-            WriteSlot::Ready(completion) => SlotInFlight::Ready(completion),
-        };
-        let places: Vec<SlotInFlight> = slots.map(place).collect();
+        let (mut writes, mut places, mut first) = (Vec::new(), Vec::new(), None);
+        let mut run = RunSize::default();
+        while let Some(slot) = queue.pop_front() {
+            places.push(match slot {
+                // `add` sums up the writes, and returns false for the first that does not fit.
+                Slot::Write(write) if run.add(&write.ops) => {
+                    first.get_or_insert(write.prior_attempt);
+                    writes.push(AtomicWrite(write.ops));
+                    SlotInFlight::Write(write.queued, write.pop)
+                }
+                Slot::Ready(completion) => SlotInFlight::Ready(completion),
+                other => {
+                    queue.push_front(other);
+                    break;
+                }
+            });
+        }
         let context = self
             .context_for_write(writes.first().map_or(&[], |first| &first.0))
             .after_attempt(first.flatten());

@@ -12,12 +12,12 @@ use world::net::BoxFuture;
 
 /// Reads that were begun one after the other. There is at least one.
 pub(in crate::redis) struct Reads {
-    queue: VecDeque<Read>,
+    pub(super) queue: VecDeque<Read>,
     read_only: bool,
     /// An attempt to serve the reads together has achieved little, and so would the next.
     has_failed: bool,
     /// Set if a burst has already tried the first read.
-    prior_attempt: Option<PriorAttempt>,
+    pub(super) prior_attempt: Option<PriorAttempt>,
 }
 
 impl Reads {

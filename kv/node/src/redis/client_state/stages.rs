@@ -30,11 +30,11 @@ const MAX_SLACK: usize = 2 << 20;
 pub(in crate::redis) enum Phase {
     /// Nothing is under way that others must wait for.
     Any,
-    /// Writes: they take effect in the order in which they are begun.
+    /// Writes, and reads among them: they take effect in the order in which they are begun.
     Write,
     /// Writes that the cluster port forwards to any group. They keep their order among themselves.
     Relay,
-    /// Reads: they take effect in the order in which they are begun, or at one moment.
+    /// The reads of a connection that tracks keys: they take effect in their order.
     Read,
     /// Scripts: they take effect in the order in which they are begun.
     Script,

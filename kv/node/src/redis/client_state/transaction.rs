@@ -7,59 +7,30 @@
 //! its keys, and the transaction expects them to be unchanged. It is unrelated to the watches of
 //! the native port.
 
+mod watch;
+
+pub(super) use watch::WatchedKeys;
+
 use super::change::{Change, Local};
 use super::login::check_command;
 use super::queued::QueuedReplies;
 use super::{ClientState, Completion, Dispatched, Phase, PipelinedWrite};
 use crate::access;
 use crate::redis::acl::Denial;
-use crate::redis::command_context::ReadFailure;
 use crate::redis::instruments::Request;
 use crate::redis::scripts::{KeylessCommand, Task};
 use bytes::Bytes;
-use kv_engine::are_spread;
 
 use kv_redis::table::{self, Action, Command, InTransaction, Remote};
 use kv_redis::{Reply, Words, database};
 use kv_wire::api::{MAX_BATCH, MAX_BATCH_BYTES, Op};
 use raft::measure::Limit;
-use std::collections::BTreeMap;
 
-/// Keys that a connection may watch.
-const MAX_WATCHED: usize = 1024;
 /// The commands that a transaction may have however little memory the server has. A transaction
 /// with more commands than one write takes runs under locks.
 const MAX_QUEUED: usize = 64 << 10;
 /// Bytes that a queued command takes besides its words, with the spare room of the lists.
 const STEP_BYTES: usize = (size_of::<Step>() + size_of::<Request>()) * 3 / 2;
-
-/// The keys that a connection watches for its next transaction.
-#[derive(Default)]
-pub(super) struct WatchedKeys {
-    /// Each key with the version that it had when it was first watched.
-    versions: BTreeMap<Bytes, Option<u64>>,
-    /// A `WATCH` was refused, so the next `EXEC` must fail: a client that pipelines has not seen
-    /// that error.
-    pub(super) refused: bool,
-}
-
-impl WatchedKeys {
-    pub(super) fn clear(&mut self) {
-        *self = WatchedKeys::default();
-    }
-
-    /// Whether the next transaction depends on nothing.
-    pub(super) fn is_empty(&self) -> bool {
-        self.versions.is_empty() && !self.refused
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        match self.versions.is_empty() {
-            true => 0,
-            false => self.versions.keys().map(Bytes::len).sum(),
-        }
-    }
-}
 
 /// Commands between MULTI and EXEC.
 #[derive(Default)]
@@ -126,6 +97,15 @@ enum Step {
     Local(Local),
     /// A command whose reply follows from its arguments alone, which may be wrong.
     Reply(Reply),
+}
+
+fn is_read(op: &Op) -> bool {
+    matches!(op, Op::Expect { .. } | Op::Redis(kv_redis::Op::Read(_)))
+}
+
+/// Whether operations are those of a transaction that has watched keys, and only reads.
+pub(super) fn is_watched_read(ops: &[Op]) -> bool {
+    matches!(ops.first(), Some(Op::Expect { .. })) && ops.iter().all(is_read)
 }
 
 impl ClientState {
@@ -261,11 +241,7 @@ impl ClientState {
         let footprint = self.footprint_of(&transaction.requests);
         // The queued commands count in the statistics only now, together with `EXEC`.
         self.calls.executes(transaction.requests);
-        let mut ops: Vec<Op> = watched
-            .versions
-            .into_iter()
-            .map(|(key, version)| Op::Expect { key, version })
-            .collect();
+        let mut ops = watched.expectations();
         let expectations = ops.len();
         let mut replies = Vec::with_capacity(transaction.steps.len());
         let (mut local, mut tasks) = (Vec::new(), Vec::new());
@@ -292,15 +268,17 @@ impl ClientState {
             replies,
             expectations,
         };
+        let only_reads = tasks.is_empty() && ops.iter().all(is_read);
         let is_long = ops.len() > MAX_BATCH;
-        // One write is enough unless there are tasks, too many operations, or reads of keys that
-        // are not named.
+        // One write is enough unless there are tasks, too many operations for one log entry, or
+        // reads of keys that are not named.
         let dispatched = if tasks.is_empty()
-            && !is_long
+            && (!is_long || only_reads)
             && !ops.iter().filter_map(Op::words).any(Words::roams)
         {
-            // A transaction that has local commands, or extra time, needs a future of its own.
-            let may_share = local.is_empty() && self.kept_waiting.is_none();
+            // A transaction that has local commands or extra time, or that only reads, needs a
+            // future of its own.
+            let may_share = local.is_empty() && self.kept_waiting.is_none() && !only_reads;
             self.write_queued(ops, queued, may_share)
         } else {
             tasks.extend(ops.into_iter().map(Task::Op));
@@ -310,6 +288,11 @@ impl ClientState {
                     .await
                     .map_or_else(|error| error, |outcomes| queued.reply(outcomes))
             })
+        };
+        // The engine executes a transaction that only reads as a read, which checks its `WATCH`.
+        let dispatched = match expectations > 0 && !only_reads {
+            true => self.unless_changed(watched, dispatched),
+            false => dispatched,
         };
         match dispatched {
             Dispatched::Later(_, execution) if !local.is_empty() => {
@@ -337,8 +320,8 @@ impl ClientState {
             _ => false,
         });
         let reads = (ops.iter()).any(|op| matches!(op, Op::Redis(kv_redis::Op::Read(_))));
-        let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
-        if !returns_value && !reads && !is_spread && may_share && !ops.is_empty() {
+        let is_alone = self.goes_alone(&Vec::from_iter(ops.iter().flat_map(Op::key_list)));
+        if !returns_value && !reads && !is_alone && may_share && !ops.is_empty() {
             let queued = Some(Box::new(queued));
             return Dispatched::Write(PipelinedWrite {
                 pop: None,
@@ -365,64 +348,12 @@ impl ClientState {
         })
     }
 
-    /// Dispatches `WATCH`, which reads the present versions of the keys.
-    pub(super) fn watch(&mut self, keys: &[Bytes]) -> Dispatched {
-        if self.transaction.is_some() {
-            return self.now(Reply::error("WATCH inside MULTI is not allowed"));
-        }
-        if let Err(why) = access::check_named(&self.rights, keys) {
-            self.watched.refused = true;
-            return self.now(self.deny(&Denial::Grant(why)));
-        }
-        let keys: Vec<Bytes> = keys
-            .iter()
-            .map(|key| database::key(self.database, &Bytes::copy_from_slice(key)))
-            .collect();
-        let added = keys
-            .iter()
-            .filter(|key| !self.watched.versions.contains_key(*key));
-        let count = self.watched.versions.len() + added.count();
-        if count > MAX_WATCHED {
-            self.watched.refused = true;
-            self.port.instruments.measures().hit(Limit::Transaction);
-            let text = format!("a connection may watch {MAX_WATCHED} keys, not {count}");
-            return self.now(Reply::error(text));
-        }
-        let (context, read_only) = (self.context(), self.read_only);
-        let command = async move {
-            // The number of keys is limited, so the reply needs no limit and no charge.
-            let (read, budget) = (
-                kv_redis::Read::Watch(keys.clone()),
-                context.reply_budget(usize::MAX),
-            );
-            let reply = match context.read(read, read_only, &budget).await {
-                Ok(reply) | Err(ReadFailure::Error(reply)) => reply,
-                Err(ReadFailure::Long(_)) => Reply::error("too many keys"),
-            };
-            Completion {
-                change: Some(Box::new(Change::Watch(keys))),
-                counted: true,
-                ..Completion::reply(reply)
-            }
-        };
-        Dispatched::Later(Phase::Alone, Box::pin(command))
-    }
-
     /// Applies what a completed command does to the connection, and returns its final reply.
     pub(super) fn change(&mut self, change: Option<Box<Change>>, reply: Reply) -> Reply {
         match (change.map(|change| *change), reply) {
-            (Some(Change::Watch(keys)), Reply::Array(versions)) => {
-                for (key, version) in keys.into_iter().zip(versions) {
-                    self.watched.versions.entry(key).or_insert(match version {
-                        Reply::Integer(version) => Some(version as u64),
-                        _ => None,
-                    });
-                }
-                Reply::ok()
-            }
-            (Some(Change::Watch(_)), refusal) => {
-                self.watched.refused = true;
-                refusal
+            (Some(Change::Watch(versions)), reply) => {
+                self.watched.add(versions);
+                reply
             }
             (Some(Change::Commands(commands, footprint)), Reply::Array(mut replies)) => {
                 for (index, (local, command, request)) in commands {

@@ -61,6 +61,7 @@ impl ConnectionTask<'_> {
             && let Some(request) = self.next_request(cx)
         {
             (self.turn, began) = (self.turn - 1, true);
+            self.client.is_lone = self.arrived_requests == 1 && !self.inbox.has_bytes();
             let Some(request) = self.offer_to_burst(request) else {
                 continue;
             };
@@ -74,6 +75,9 @@ impl ConnectionTask<'_> {
                 (Ok(_), _) => self.refused += 1,
                 // The parser skips a request that is too large, so the connection can go on.
                 (Err(error), Intake::Open) if request.is_too_large => {
+                    if request.is_watch {
+                        self.client.refuse_watch();
+                    }
                     if let Dispatched::Now(completion) = self.client.refuse(error) {
                         self.push_completion(completion);
                     }
@@ -153,9 +157,11 @@ impl ConnectionTask<'_> {
             Dispatched::Write(write) => {
                 self.queue(self.client.phase_of(&write.ops), Work::Write(write), size)
             }
-            Dispatched::Read(read, prior_attempt) => {
-                self.queue(Phase::Read, Work::Read(read, prior_attempt), size)
-            }
+            Dispatched::Read(read, prior_attempt) => self.queue(
+                self.client.read_phase(),
+                Work::Read(read, prior_attempt),
+                size,
+            ),
             Dispatched::Script(script) => self.queue(Phase::Script, Work::Script(script), size),
         }
         // The timers end a connection whose transaction or `WATCH`ed keys hold contended memory for

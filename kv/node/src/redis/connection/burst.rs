@@ -1,6 +1,6 @@
-//! The fast path that most commands take. A *burst* is a sequence of consecutive reads, writes or
-//! scripts for one group, which go to the engine together. Typically, one read from the socket
-//! brings one burst, and its replies leave in one write.
+//! The fast path that most commands take. A *burst* is a sequence of consecutive reads and writes,
+//! or of scripts, for one group, which go to the engine together. Typically, one read from the
+//! socket brings one burst, and its replies leave in one write.
 //!
 //! This file decides when a connection opens, sends and collects a burst, and accounts for its
 //! memory. The client state decides which commands may join. A burst begins only when nothing is

@@ -95,6 +95,11 @@ impl Inbox {
         self.dry
     }
 
+    /// Whether the last request that was skipped may be a `WATCH`.
+    pub(super) fn has_dropped_watch(&self) -> bool {
+        self.parser.has_dropped_watch()
+    }
+
     /// Whether the buffer has bytes that the parser has not yet found to be an incomplete request.
     pub(super) fn has_bytes(&self) -> bool {
         !self.dry && !self.buffer.is_empty()

@@ -55,7 +55,7 @@ impl ConnectionTask<'_> {
             self.port.instruments.measures().hit(Limit::RequestSize);
         }
         Some(match self.inbox.can_continue_after(error) {
-            true => Request::too_large(Reply::error(error)),
+            true => Request::too_large(Reply::error(error), self.inbox.has_dropped_watch()),
             false => Request::new(Err(Reply::error(error))),
         })
     }
@@ -72,8 +72,8 @@ impl ConnectionTask<'_> {
         );
         if self.inbox.drop_request() {
             self.port.instruments.measures().hit(Limit::RequestSize);
-            self.retry_queue
-                .push(Request::too_large(Reply::error(why)), &self.client);
+            let request = Request::too_large(Reply::error(why), self.inbox.has_dropped_watch());
+            self.retry_queue.push(request, &self.client);
         } else {
             self.refuse(why);
         }
@@ -85,8 +85,8 @@ impl ConnectionTask<'_> {
     pub(super) fn refuse_for_lack_of_memory(&mut self) {
         let refusal = self.port.context.no_memory();
         if self.inbox.drop_request() {
-            self.retry_queue
-                .push(Request::too_large(refusal), &self.client);
+            let request = Request::too_large(refusal, self.inbox.has_dropped_watch());
+            self.retry_queue.push(request, &self.client);
         } else {
             self.refuse(NO_MEMORY);
         }

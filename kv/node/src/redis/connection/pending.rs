@@ -2,18 +2,16 @@
 //! request order. [`begin`](super::begin) adds the commands, and
 //! [`collect`](super::ConnectionTask::collect) drives them.
 //!
-//! Consecutive writes, reads or scripts accumulate here while earlier ones run, and then go to the
-//! engine together. The connection's phase ensures that only one of these kinds is present at a
-//! time.
+//! Writes, reads and scripts accumulate here while earlier ones run, and then go to the engine
+//! together. They begin only when nothing runs, so that none overtakes another.
 
 use super::in_order::InOrder;
 use crate::redis::client_state::{
-    ClientState, Completion, PipelinedWrite, Reads, Script, WriteSlot,
+    ClientState, Completion, MixedEnd, PipelinedWrite, Reads, Script, Slot,
 };
 use crate::redis::command_context::PriorAttempt;
 use crate::redis::scripts::Pipeline;
 use futures_util::FutureExt;
-use kv_engine::RunSize;
 use kv_redis::Read;
 use kv_thresholds::Threshold;
 use std::collections::VecDeque;
@@ -37,36 +35,28 @@ pub(super) enum Work {
 #[derive(Default)]
 pub(super) struct PendingCommands {
     running: InOrder<RunningWork>,
-    /// Reads or scripts that follow `running`. They begin only when nothing runs, so that none
-    /// overtakes another.
-    series: VecDeque<Series>,
-    /// Whether there may be reads or scripts in `series` or in `running`.
-    has_series: bool,
-    /// Writes that follow `running`. They too begin only when nothing runs.
-    writes: VecDeque<WriteSlot>,
+    /// The commands that follow `running`.
+    queue: VecDeque<Slot>,
+    /// What is running may give commands back, which then precede those of `queue`.
+    may_give_back: bool,
 }
 
-/// Consecutive reads or scripts, or the reply to a command between them.
-enum Series {
-    Reads(Reads),
-    Scripts(Pipeline),
-    Ready(Box<Completion>),
-}
-
-/// The future of one command, or of several that are executed together. Reads and scripts may
-/// execute only their first commands, and then return the rest.
+/// The future of one command, or of several that are executed together. The last three may execute
+/// only their first commands, and then return the rest.
 enum RunningWork {
     One(BoxFuture<Completion>),
     Many(BoxFuture<Vec<Completion>>),
     Reads(BoxFuture<(Vec<Completion>, Option<Reads>)>),
     Scripts(BoxFuture<(Vec<Completion>, Option<Pipeline>)>),
+    Mixed(BoxFuture<MixedEnd>),
 }
 
 /// The output of a [`RunningWork`].
 enum FinishedWork {
     One(Completion),
     /// The commands that have ended, and the rest of their series if some are left.
-    Many(Vec<Completion>, Option<Series>),
+    Many(Vec<Completion>, Option<Slot>),
+    Mixed(MixedEnd),
 }
 
 impl Future for RunningWork {
@@ -80,118 +70,101 @@ impl Future for RunningWork {
                 .map(|completions| FinishedWork::Many(completions, None)),
             RunningWork::Reads(future) => {
                 let ended = future.poll_unpin(cx);
-                ended.map(|(first, rest)| FinishedWork::Many(first, rest.map(Series::Reads)))
+                ended.map(|(first, rest)| FinishedWork::Many(first, rest.map(Slot::Reads)))
             }
             RunningWork::Scripts(future) => {
                 let ended = future.poll_unpin(cx);
-                ended.map(|(first, rest)| FinishedWork::Many(first, rest.map(Series::Scripts)))
+                ended.map(|(first, rest)| FinishedWork::Many(first, rest.map(Slot::Scripts)))
             }
+            RunningWork::Mixed(future) => future.poll_unpin(cx).map(FinishedWork::Mixed),
         }
     }
 }
 
 impl PendingCommands {
     pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.series.is_empty() && self.writes.is_empty()
-    }
-
-    /// Whether [`PendingCommands::drive`] has nothing to do.
-    pub(super) fn is_at_rest(&self) -> bool {
-        self.is_empty() && !self.has_series
+        self.running.is_empty() && self.queue.is_empty()
     }
 
     /// Adds a command after all others. It makes no progress before [`PendingCommands::drive`].
     pub(super) fn push(&mut self, work: Work, client: &ClientState) {
         match work {
             Work::Future(future) => self.running.push_back(RunningWork::One(future)),
-            Work::Read(read, prior_attempt) => {
-                self.has_series = true;
-                match self.series.back_mut() {
-                    Some(Series::Reads(reads)) => reads.push(read),
-                    _ => self
-                        .series
-                        .push_back(Series::Reads(client.reads(read, prior_attempt))),
-                }
-            }
+            Work::Read(read, prior_attempt) => match self.queue.back_mut() {
+                Some(Slot::Reads(reads)) => reads.push(read),
+                _ => (self.queue).push_back(Slot::Reads(client.reads(read, prior_attempt))),
+            },
             Work::Script(script) => {
-                self.has_series = true;
-                if !matches!(self.series.back(), Some(Series::Scripts(_))) {
-                    self.series.push_back(Series::Scripts(Pipeline::default()));
+                if !matches!(self.queue.back(), Some(Slot::Scripts(_))) {
+                    self.queue.push_back(Slot::Scripts(Pipeline::default()));
                 }
-                if let Some(Series::Scripts(pipeline)) = self.series.back_mut() {
+                if let Some(Slot::Scripts(pipeline)) = self.queue.back_mut() {
                     pipeline.push(script.0, script.1);
                 }
             }
-            Work::Write(write) => self.writes.push_back(WriteSlot::Write(write)),
-            Work::Ready(completion) if !self.writes.is_empty() => {
-                self.writes.push_back(WriteSlot::Ready(completion.into()))
-            }
-            // The running reads or scripts may give some back, which must precede this reply.
-            Work::Ready(completion) if self.has_series => {
-                self.series.push_back(Series::Ready(completion.into()))
+            Work::Write(write) => self.queue.push_back(Slot::Write(write)),
+            Work::Ready(completion) if self.may_give_back || !self.queue.is_empty() => {
+                self.queue.push_back(Slot::Ready(completion.into()))
             }
             Work::Ready(completion) => self.push(Work::Future(Box::pin(ready(completion))), client),
         }
     }
 
-    /// Starts as many writes as fit into one log entry, unless something runs or the replies in
-    /// `completed` are large. Returns whether it has started any.
-    fn start_writes(&mut self, client: &ClientState, completed: &VecDeque<Completion>) -> bool {
-        if !self.running.is_empty()
-            || self.writes.is_empty()
-            || completed.iter().map(Completion::size).sum::<usize>() > Threshold::RunBytes.get()
-        {
-            return false;
-        }
-        // `add` sums up the writes, and returns false for the first that does not fit.
-        let mut run = RunSize::default();
-        let fits = |slot: &&WriteSlot| match slot {
-            WriteSlot::Write(write) => run.add(&write.ops),
-            WriteSlot::Ready(_) => true,
-        };
-        let count = self.writes.iter().take_while(fits).count();
-        let mut slots = self.writes.drain(..count).peekable();
-        let alone = slots.next_if(|slot| count == 1 && matches!(slot, WriteSlot::Write(_)));
-        self.running.push_back(match alone {
-            Some(WriteSlot::Write(write)) => RunningWork::One(client.write_one(write)),
-            _ => RunningWork::Many(client.write_each(slots)),
-        });
-        true
-    }
-
-    /// Begins the next reads or scripts, if nothing runs and no read before them has yet to be
-    /// repeated. Returns whether anything has changed.
-    fn start_series(
+    /// Starts the first commands of the queue, if nothing runs and no read before them has yet to
+    /// be repeated. Returns whether anything has changed.
+    fn start_next(
         &mut self,
         client: &ClientState,
         completed: &mut VecDeque<Completion>,
         awaits_repeat: bool,
     ) -> bool {
-        if !self.running.is_empty() || !self.has_series {
+        if !self.running.is_empty() || self.queue.is_empty() {
             return false;
         }
-        self.has_series = !self.series.is_empty();
-        if awaits_repeat || completed.iter().any(Completion::awaits_repeat) {
+        let follows_long_read = awaits_repeat || completed.iter().any(Completion::awaits_repeat);
+        // Writes and scripts cannot be repeated like a read, and their replies may be long. So they
+        // wait until the earlier replies are collected, or at least small.
+        let may_write =
+            || completed.iter().map(Completion::size).sum::<usize>() <= Threshold::RunBytes.get();
+        let waits = match self.queue[0] {
+            Slot::Write(_) => !may_write(),
+            Slot::Scripts(_) => !completed.is_empty(),
+            Slot::Reads(_) | Slot::Ready(_) => false,
+        };
+        if follows_long_read || waits {
             return false;
         }
-        match self.series.pop_front() {
-            Some(Series::Reads(reads)) => {
-                let future = client.read_some(reads);
-                self.running.push_back(RunningWork::Reads(future));
-            }
-            // A script's reply may be long, and the script cannot be repeated like a read. So
-            // further scripts wait until the earlier replies are collected.
-            Some(scripts @ Series::Scripts(_)) if !completed.is_empty() => {
-                self.series.push_front(scripts);
-                return false;
-            }
-            Some(Series::Scripts(pipeline)) => self
-                .running
-                .push_back(RunningWork::Scripts(client.run_some(pipeline))),
-            Some(Series::Ready(ready)) => completed.push_back(*ready),
-            None => return false,
-        }
+        let is_keyed = matches!(self.queue[0], Slot::Write(_) | Slot::Reads(_));
+        let mixed = (is_keyed && self.queue.len() > 1 && may_write())
+            .then(|| client.mix_some(&mut self.queue));
+        let work = match mixed.flatten() {
+            Some(mixed) => RunningWork::Mixed(mixed),
+            None => match self.queue.pop_front() {
+                Some(Slot::Write(write)) if self.queue.is_empty() => {
+                    RunningWork::One(client.write_one(write))
+                }
+                Some(write @ Slot::Write(_)) => {
+                    self.queue.push_front(write);
+                    RunningWork::Many(client.write_each(&mut self.queue))
+                }
+                Some(Slot::Reads(reads)) => RunningWork::Reads(client.read_some(reads)),
+                Some(Slot::Scripts(pipeline)) => RunningWork::Scripts(client.run_some(pipeline)),
+                Some(Slot::Ready(ready)) => {
+                    completed.push_back(*ready);
+                    return true;
+                }
+                None => return false,
+            },
+        };
+        self.may_give_back = !matches!(work, RunningWork::One(_) | RunningWork::Many(_));
+        self.running.push_back(work);
         true
+    }
+
+    /// Puts the commands that the running work has not executed at the front of the queue.
+    fn give_back(&mut self, rest: impl DoubleEndedIterator<Item = Slot>) {
+        rest.rev().for_each(|slot| self.queue.push_front(slot));
+        self.may_give_back = false;
     }
 
     /// Polls the commands, and moves those that have ended to `completed`. They run whether or not
@@ -199,7 +172,7 @@ impl PendingCommands {
     /// them. `awaits_repeat` says that a read which precedes them all has yet to be repeated.
     pub(super) fn drive(
         &mut self,
-        client: &ClientState,
+        client: &mut ClientState,
         completed: &mut VecDeque<Completion>,
         awaits_repeat: bool,
         cx: &mut Context<'_>,
@@ -210,12 +183,14 @@ impl PendingCommands {
                 Poll::Ready(Some(FinishedWork::One(completion))) => completed.push_back(completion),
                 Poll::Ready(Some(FinishedWork::Many(completions, rest))) => {
                     completed.extend(completions);
-                    if let Some(rest) = rest {
-                        self.series.push_front(rest);
-                    }
+                    self.give_back(rest.into_iter());
                 }
-                _ if self.start_series(client, completed, awaits_repeat) => {}
-                _ if self.start_writes(client, completed) => {}
+                Poll::Ready(Some(FinishedWork::Mixed(end))) => {
+                    client.note_mixed(&end);
+                    completed.extend(end.completions);
+                    self.give_back(end.rest.into_iter());
+                }
+                _ if self.start_next(client, completed, awaits_repeat) => {}
                 _ => break,
             }
         }

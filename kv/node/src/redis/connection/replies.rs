@@ -25,11 +25,11 @@ impl ConnectionTask<'_> {
     pub(super) fn collect(&mut self, cx: &mut Context<'_>) -> bool {
         if self.client.has_sent_burst() {
             return self.collect_burst(cx);
-        } else if self.command_sizes.is_empty() && self.refused == 0 && self.pending.is_at_rest() {
+        } else if self.command_sizes.is_empty() && self.refused == 0 && self.pending.is_empty() {
             return false;
         }
         let repeats = self.awaits_repeat();
-        (self.pending).drive(&self.client, &mut self.completed, repeats, cx);
+        (self.pending).drive(&mut self.client, &mut self.completed, repeats, cx);
         let mut collected_at = None;
         while self.takes_reply() {
             if let Some(completion) = self.completed.pop_front() {

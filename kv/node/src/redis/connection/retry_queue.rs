@@ -22,6 +22,8 @@ pub(super) struct Request {
     /// The error in `words` is about size or memory only, so further requests can follow. Any other
     /// error is one of the protocol, and ends the connection.
     pub(super) is_too_large: bool,
+    /// The request that is too large may be a `WATCH`, so the next `EXEC` must fail.
+    pub(super) is_watch: bool,
     /// For a `SUBSCRIBE` that waits: the announcement by which publishers know of it.
     pub(super) announced: Option<Announced>,
     /// When the request's burst began, and why it must be retried. A request that has this joins no
@@ -37,6 +39,7 @@ impl Request {
         Request {
             words,
             is_too_large: false,
+            is_watch: false,
             announced: None,
             prior_attempt: None,
             subscription: None,
@@ -44,9 +47,10 @@ impl Request {
     }
 
     /// Stands in for a request whose bytes are discarded, and which is to get this error.
-    pub(super) fn too_large(error: Reply) -> Request {
+    pub(super) fn too_large(error: Reply, is_watch: bool) -> Request {
         Request {
             is_too_large: true,
+            is_watch,
             ..Request::new(Err(error))
         }
     }
