@@ -107,13 +107,21 @@ pub const SEARCH_INDEXES: u32 = 5;
 pub const COUNTED_COPIES: u32 = 6;
 /// The effects of scripts have the differences from stored values in place of whole ones.
 pub const DELTAS: u32 = 6;
+/// A poll of a stream can be tried as a read, which has its reply if it finds nothing.
+pub const DRY_RUNS: u32 = 6;
 /// A shard that follows a Redis refuses other writers, and its TTLs count down while it is paused.
 pub const GUARDED_FOLLOWING: u32 = 6;
 /// Each term begins with the clocks of the members, so deadlines run through an outage.
 pub const LOGGED_CLOCKS: u32 = 6;
+/// `SCRIPT FLUSH` waits for a second on every server, so servers may trust their scripts that long.
+pub const LONG_SCRIPT_LEASES: u32 = 6;
+/// A server sends reads to the member of their group that is in its own zone.
+pub const NEAR_READS: u32 = 6;
 /// The elements of a pop that nobody receives go back to their key.
 pub const POP_RETURNS: u32 = 6;
 /// Leaders know numbered polls of their queues, jobs with ages, and waits for a time of day.
 pub const REFINED_WAITS: u32 = 6;
 /// The cursors of `HSCAN`, `SSCAN` and `ZSCAN` fit a signed integer of 32 bits.
 pub const SHORT_CURSORS: u32 = 6;
+/// The new owner of a shard has several requests for rows under way.
+pub const STREAMED_MOVES: u32 = 6;

@@ -26,6 +26,7 @@ pub mod number;
 mod only_strings;
 pub mod parse;
 pub mod patterns;
+pub mod polls;
 pub mod popped;
 pub mod reply;
 pub mod request;

@@ -27,6 +27,9 @@ pub const MAX_LINE: usize = 64 << 10;
 /// Arguments for which there is room before they arrive.
 const FEW_ARGUMENTS: usize = 16;
 
+/// The one command whose refusal concerns later requests outside a transaction.
+const WATCH: &[u8] = b"watch";
+
 /// The limits of Redis. What exceeds them is taken for bytes that make no sense.
 const SENSIBLE: Limits = Limits {
     arguments: i32::MAX as usize,
@@ -111,6 +114,8 @@ pub struct Parser {
     skips: bool,
     /// The request in progress was refused, and is passed over.
     drops: bool,
+    /// See [`Parser::has_dropped_watch`].
+    has_dropped_watch: bool,
 }
 
 impl Parser {
@@ -140,6 +145,7 @@ impl Parser {
                                     if count <= SENSIBLE.arguments as i64 {
                                         self.missing = count as usize;
                                         self.drop_request();
+                                        self.has_dropped_watch = may_begin_with_watch(buffer);
                                     }
                                     ProtocolError::ManyArguments(count, limits.arguments)
                                 }
@@ -228,7 +234,19 @@ impl Parser {
 
     /// Passes over the rest of the request in progress, if there is one. It is not returned.
     pub fn drop_request(&mut self) {
+        if !self.drops {
+            self.has_dropped_watch = match self.arguments.first() {
+                Some(name) => name.eq_ignore_ascii_case(WATCH),
+                None => self.length.is_none_or(|length| length == WATCH.len()),
+            };
+        }
         (self.drops, self.arguments, self.held) = (self.missing > 0, Vec::new(), 0);
+    }
+
+    /// Whether the last request that was passed over is a `WATCH`, or may be one because its name
+    /// had not arrived. The next transaction must not run without the guard of such a request.
+    pub fn has_dropped_watch(&self) -> bool {
+        self.has_dropped_watch
     }
 
     /// Whether further requests can be told apart after this error, which was its last.
@@ -304,6 +322,12 @@ impl Parser {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         words(line).map(Some).ok_or(ProtocolError::Quotes)
     }
+}
+
+/// Whether the first argument in a buffer is `WATCH`, as far as it has arrived.
+fn may_begin_with_watch(buffer: &[u8]) -> bool {
+    let mut pairs = b"$5\r\n".iter().chain(WATCH).zip(buffer);
+    pairs.all(|(expected, found)| expected.eq_ignore_ascii_case(found))
 }
 
 /// Splits a line into words as a shell would: "double quotes" with `\n`, `\r`, `\t`, `\b`, `\a`,
@@ -386,6 +410,31 @@ fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [
                 word.push(*byte);
                 rest = tail;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parser_tells_whether_a_request_that_it_skips_may_be_a_watch() {
+        let limits = Limits {
+            arguments: 3,
+            argument_bytes: 8,
+        };
+        for (bytes, is_watch) in [
+            ("*4\r\n$5\r\nWaTcH\r\n", true),
+            ("*4\r\n$5\r\nwa", true),
+            ("*4\r\n$5\r\nrpush\r\n", false),
+            ("*2\r\n$5\r\nwatch\r\n$9\r\n", true),
+            ("*2\r\n$3\r\nget\r\n$9\r\n", false),
+            ("*2\r\n$9\r\n", false),
+        ] {
+            let mut parser = Parser::default();
+            assert!(parser.next(&mut BytesMut::from(bytes), limits).is_err());
+            assert_eq!(parser.has_dropped_watch(), is_watch, "{bytes:?}");
         }
     }
 }

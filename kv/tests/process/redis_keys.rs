@@ -45,13 +45,14 @@ fn a_watch_guards_its_transaction_whatever_comes_between() {
         assert_eq!(exec, "nil", "{change}, then {before_exec}");
     }
 
-    // The cluster port refuses keys of two slots.
     let mut redis = Redis::connect(up.ports.base + 1011);
     let many: String = (0..1025).map(|n| format!(" {{k}}{n}")).collect();
-    for keys in [" k elsewhere", &many] {
-        let exec = last(&mut redis, &format!("watch{keys}; multi; set k lost; exec"));
-        assert!(exec.starts_with("-EXECABORT"), "{exec}");
-    }
+    let changed = format!("watch{many}; set {{k}}1024 new; multi; set k lost; exec");
+    assert_eq!(last(&mut redis, &changed), "nil");
+
+    // The cluster port refuses keys of two slots.
+    let exec = last(&mut redis, "watch k elsewhere; multi; set k lost; exec");
+    assert!(exec.starts_with("-EXECABORT"), "{exec}");
     assert_eq!(
         last(&mut redis, "watch k elsewhere; unwatch; multi; get k; exec"),
         "[nil]"

@@ -11,10 +11,12 @@
 
 mod keys;
 mod kind;
+mod prechecks;
 mod refusal;
 
 pub(super) use keys::{Outcomes, ReadFailure, only_reply};
 pub(super) use kind::Kind;
+pub(super) use prechecks::Versions;
 pub(super) use refusal::{cross_slot, in_part, is_temporary};
 
 use crate::server::service::KvService;

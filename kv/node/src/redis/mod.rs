@@ -34,6 +34,7 @@ mod overload;
 mod own_group;
 mod port;
 mod pubsub;
+mod quiet_polls;
 mod readiness;
 mod remote;
 mod returns;

@@ -8,6 +8,7 @@ use super::instruments::Instruments;
 use super::options::RedisOptions;
 use super::own_group::Replica;
 use super::pubsub::Hub;
+use super::quiet_polls::QuietPolls;
 use super::readiness::Readiness;
 use super::returns::Returns;
 use super::scripts::Scripts;
@@ -50,6 +51,7 @@ pub(super) struct Shared {
     pub(super) dismissal: Arc<Dismissal>,
     pub(super) stalls: super::stalls::Stalls,
     pub(super) waits: Arc<Waits>,
+    pub(super) quiet_polls: QuietPolls,
     pub(super) returns: Returns,
     pub(super) tracking: Arc<Tracking>,
     pub(super) acl: Acl,
@@ -82,6 +84,7 @@ impl Shared {
             dismissal,
             stalls: Default::default(),
             waits,
+            quiet_polls: QuietPolls::default(),
             returns,
             tracking,
             acl,

@@ -7,7 +7,8 @@ use super::base::context::{
 use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
-use super::stream_groups::{no_key_or_group, see_consumer, text};
+use super::base::sent::Attempt;
+use super::stream_groups::{end_dry_run, no_key_or_group, see_consumer, text};
 use super::streams::{bound, interval, open, parse_id, shown, shown_id};
 use crate::Reply;
 use crate::collection::stream::{ALL, Group, Id, Pending, Stream};
@@ -179,6 +180,10 @@ impl Claims {
 
     fn save(&self, cx: &Cx, mut stream: Stream<'_>, has_changed: bool) -> CommandResult<()> {
         let is_active = !self.claimed.is_empty();
+        if cx.attempt() == Attempt::DryRun {
+            let has_changed = has_changed || is_active || !self.dropped.is_empty();
+            return end_dry_run(cx, &stream, &cx.args[1], &cx.args[2], has_changed);
+        }
         if is_active || cx.has_level(CORRECTED_STREAMS) {
             see_consumer(cx, &mut stream, &cx.args[1], &cx.args[2], is_active)?;
         } else if self.dropped.is_empty() && !has_changed {

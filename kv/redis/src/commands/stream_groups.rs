@@ -10,8 +10,10 @@ use super::stream_lags::Lags;
 use super::streams::{NODE, all_shown, bound, open, parse_id, shown, shown_id};
 use crate::collection::stream::{ALL, Group, Pending, Presence, Stream};
 use crate::level::CORRECTED_STREAMS;
+use crate::polls::SEEN_LATELY;
 use crate::{Reply, database};
 use bytes::Bytes;
+use std::time::Duration;
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -122,6 +124,33 @@ pub(super) fn see_consumer(
         .then_some(seen_ms)
         .or(before.and_then(|of| of.active_ms));
     stream.put_presence(group, consumer, Presence { seen_ms, active_ms })
+}
+
+/// Whether a consumer exists, and was noted as seen within [`SEEN_LATELY`].
+pub(super) fn is_seen_lately(
+    cx: &Cx,
+    stream: &Stream<'_>,
+    group: &Bytes,
+    consumer: &Bytes,
+) -> CommandResult<bool> {
+    let age = |of: Presence| Duration::from_millis(cx.unix_ms().saturating_sub(of.seen_ms));
+    let presence = stream.presence(group, consumer)?;
+    Ok(presence.is_some_and(|presence| age(presence) <= SEEN_LATELY))
+}
+
+/// Ends a [dry run](crate::polls) at one stream, in place of saving that. It fails if the poll has
+/// changed the stream, or has to note that its consumer was seen.
+pub(super) fn end_dry_run(
+    cx: &Cx,
+    stream: &Stream<'_>,
+    group: &Bytes,
+    consumer: &Bytes,
+    has_changed: bool,
+) -> CommandResult<()> {
+    match !has_changed && is_seen_lately(cx, stream, group, consumer)? {
+        true => Ok(()),
+        false => fail("the poll needs a write"),
+    }
 }
 
 /// A field about a consumer's last pending entry, from level 5 on. It is -1 if there was none.

@@ -8,11 +8,12 @@ use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::base::sent::Attempt;
 use super::base::signature::Wait;
-use super::stream_groups::{no_key_or_group, see_consumer};
+use super::stream_groups::{end_dry_run, is_seen_lately, no_key_or_group, see_consumer};
 use super::stream_lags::Lags;
 use super::streams::{all_shown, parse_id, shown, shown_id};
-use crate::collection::stream::{ALL, Entry, Group, Id, Pending, Presence, Stream};
+use crate::collection::stream::{ALL, Entry, Group, Id, Pending, Stream};
 use crate::level::{CORRECTED_STREAMS, FURTHER_OPTIONS};
+use crate::polls::is_empty_list;
 use crate::{Kind, Reply, database};
 use bytes::Bytes;
 use std::time::Duration;
@@ -29,10 +30,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .movable("RO access", Movable::Streams(4)).dated().returns_elements().waits(Wait::Entries)
         .revised(Level(3), read, &[Revision::of_options(is_new, read), Revision::corrected(read)]),
 ];
-
-/// A consumer that begins to wait is noted as seen if it was not within so many milliseconds. That
-/// costs a log entry.
-const SEEN_LATELY: u64 = 500;
 
 /// Whether a request has `CLAIM`, or the id `+`.
 fn is_new(args: &[Bytes]) -> bool {
@@ -166,6 +163,10 @@ impl Reading<'_> {
             (None, Some(group)) => any(self.deliver(cx, &mut stream, group, consumer)?),
             _ => Some(self.redeliver(cx, &mut stream, name, consumer, start.unwrap_or(0))?),
         };
+        if cx.attempt() == Attempt::DryRun {
+            let has_entries = (reply.as_ref()).is_some_and(|entries| !is_empty_list(entries));
+            return end_dry_run(cx, &stream, name, consumer, has_entries).map(|()| reply);
+        }
         // A later try that finds nothing changes nothing, or waiters would wake each other forever.
         if reply.is_some() || cx.has_level(CORRECTED_STREAMS) && cx.attempt() == Attempt::First {
             let is_active = reply.is_some() && start.is_none() && !self.without_acks;
@@ -314,10 +315,9 @@ fn read(cx: &Cx) -> CommandResult<Reply> {
         let has_any = |(key, start): (_, Option<Id>)| {
             let stream = Stream::open(cx.db, key)?;
             let last = stream.group(group)?.map_or(0, |group| group.last);
-            let is_unseen = |at: Presence| cx.unix_ms().saturating_sub(at.seen_ms) > SEEN_LATELY;
             Ok(start.is_some()
                 || cx.attempt() == Attempt::FirstProbe
-                    && stream.presence(group, consumer)?.is_none_or(is_unseen)
+                    && !is_seen_lately(cx, &stream, group, consumer)?
                 || stream.positions(last..=last)?.end < stream.len()
                 || !reading.idle(cx, &stream, group, 1)?.is_empty())
         };

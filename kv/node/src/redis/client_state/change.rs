@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 /// What a command does to its connection when it is done.
 pub(super) enum Change {
-    /// `WATCH` has ended. These keys are watched if the reply has their versions.
-    Watch(Vec<Bytes>),
+    /// `WATCH` has ended, and has read the versions of these further keys. `None`: it has failed.
+    Watch(Option<Vec<(Bytes, Option<u64>)>>),
     /// The commands about the connection within a transaction, each with its index in the reply.
     /// These commands are executed now if the transaction has committed. If they change what is
     /// tracked, the footprint has the keys that the transaction has read.

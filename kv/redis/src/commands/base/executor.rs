@@ -75,6 +75,9 @@ impl Executor {
         let is_push = matches!(self.signature.name, "lpush" | "rpush" | "sadd" | "zadd");
         if attempt == Attempt::Return {
             return is_push.then_some(self.run);
+        } else if attempt == Attempt::DryRun {
+            let newest = self.revisions.last().filter(|_| self.signature.is_poll());
+            return newest.map(|revision| revision.run);
         } else if level == self.level {
             return Some(self.run);
         }

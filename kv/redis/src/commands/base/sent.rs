@@ -2,7 +2,7 @@
 
 use super::operation::Level;
 use crate::Protocol;
-use crate::level::{COLLECTIONS, CORRECTED_STREAMS, POP_RETURNS};
+use crate::level::{COLLECTIONS, CORRECTED_STREAMS, DRY_RUNS, POP_RETURNS};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,8 @@ pub(crate) enum Attempt {
     FirstProbe = 3,
     /// It is no try, but the [return](crate::returns) of a pop. Level 6.
     Return = 4,
+    /// It is no try, but the [dry run](crate::polls) of a poll of a stream. Level 6.
+    DryRun = 5,
 }
 
 /// The level by which the words are carried out, and the attempt, encoded as one number.
@@ -65,6 +67,7 @@ impl TryFrom<u32> for Stamp {
             2 => Attempt::Probe,
             3 if COLLECTIONS + (number >> ATTEMPT_BITS) >= CORRECTED_STREAMS => Attempt::FirstProbe,
             4 if COLLECTIONS + (number >> ATTEMPT_BITS) == POP_RETURNS => Attempt::Return,
+            5 if COLLECTIONS + (number >> ATTEMPT_BITS) == DRY_RUNS => Attempt::DryRun,
             _ => return Err("not an attempt"),
         };
         let level = Level(COLLECTIONS + (number >> ATTEMPT_BITS));

@@ -57,6 +57,11 @@ impl Signature {
     pub(crate) fn args<'a>(&self, request: &'a [Bytes]) -> &'a [Bytes] {
         &request[self.words.into()..]
     }
+
+    /// Whether the command is a [poll of a stream](crate::polls).
+    pub(crate) fn is_poll(&self) -> bool {
+        matches!(self.name, "xreadgroup" | "xautoclaim" | "xclaim")
+    }
 }
 
 /// Whether a command of this arity may have so many arguments, its name included.

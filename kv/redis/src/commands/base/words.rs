@@ -9,7 +9,7 @@ use super::operation::{Level, Properties};
 use super::sent::{Attempt, Sent, Stamp};
 use super::signature::{Signature, places, takes};
 use crate::collection::db::{Db, reading, writing};
-use crate::level::POP_RETURNS;
+use crate::level::{DRY_RUNS, POP_RETURNS};
 use crate::memory::Memory;
 use crate::{Keyspace, KeyspaceMut, Protocol, Reply};
 use bytes::Bytes;
@@ -156,6 +156,14 @@ impl Words {
         let mut words = self.in_attempt(Attempt::Return);
         let sent = &mut Arc::make_mut(&mut words.0).sent;
         (sent.stamp.level, sent.unix_ms) = (Level(POP_RETURNS), stamp);
+        words
+    }
+
+    /// This poll of a stream as a [dry run](crate::polls) at a time of day.
+    pub(crate) fn as_dry_run(&self, unix_ms: u64) -> Words {
+        let mut words = self.in_attempt(Attempt::DryRun);
+        let sent = &mut Arc::make_mut(&mut words.0).sent;
+        (sent.stamp.level, sent.unix_ms) = (Level(DRY_RUNS), unix_ms);
         words
     }
 
