@@ -31,6 +31,7 @@
 //! [`report`] is what any server, also a member of a group, says of its own health.
 //! [`finding`] is how it keeps up with where all others are, and [`joined`] whether they serve.
 //! The [`autopilot`] repairs and balances the cluster, and [`cancel`] ends moves that are stuck.
+//! [`leases`] is the setting by which the leaders of groups read without a round trip.
 //!
 //! Requests, answers and the types of a configuration are in the package `ctrler-client`, which
 //! programs can use without compiling a server.
@@ -44,6 +45,7 @@ pub mod command;
 pub mod finding;
 pub mod history;
 pub mod joined;
+pub mod leases;
 pub mod machine;
 pub mod rebalance;
 pub mod report;

@@ -5,6 +5,7 @@
 //! | `a` group | from which membership the addresses in its record are ([`MembershipIndex`]) |
 //! | `b` | the cluster's id and number of shards ([`ClusterInfo`]) |
 //! | `d` number | an entry of the autopilot's log |
+//! | `e` | the setting for [leases](crate::leases), once it has been set; from level 6 on |
 //! | `k` | the cluster's [secret](crate::access::secret), from level 6 on |
 //! | `l` | the feature level, if it is above 1 |
 //! | `n` | the number of the latest configuration |
@@ -21,6 +22,7 @@
 mod autopilot;
 mod cancels;
 mod command;
+mod leases;
 mod secret;
 pub(crate) mod users;
 
@@ -28,6 +30,7 @@ pub use autopilot::{Placement, Update};
 pub(crate) use autopilot::{Stored, autopilot_query};
 pub(crate) use cancels::{SETTLED_QUERY as SETTLED_CANCELS_QUERY, fates_query};
 pub use command::{ClusterInfo, Command, CommandV1};
+pub(crate) use leases::leases_query;
 pub(crate) use secret::QUERY as SECRET_QUERY;
 
 use crate::change::{self, Effect, Records};
@@ -184,6 +187,7 @@ impl Machine for Controller {
             CommandV1::Cancel(step) => Ok(encode(&self.cancel(rows, &step)?)),
             CommandV1::ForgetCancels(moves) => Ok(encode(&self.forget_cancels(rows, &moves)?)),
             CommandV1::Secret(new) => Ok(encode(&Ok::<_, String>(secret::set(rows, &new)?))),
+            CommandV1::Leases(new) => Ok(encode(&leases::set(rows, new)?)),
             CommandV1::Open => {
                 self.sessions.expire(rows, at, EXPIRE_AT_ONCE)?;
                 Ok(reply(&match self.sessions.open(rows, at)? {
@@ -222,6 +226,9 @@ impl Machine for Controller {
         }
         if query == SECRET_QUERY {
             return Ok(encode(&secret::get(rows)?));
+        }
+        if query == leases::QUERY {
+            return Ok(encode(&leases::get(rows)?));
         }
         if query == SETTLED_CANCELS_QUERY {
             return self.settled_cancels(rows);

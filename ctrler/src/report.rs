@@ -19,6 +19,7 @@ pub use reporter::Reporter;
 pub use sight::{Sight, Store};
 
 use bytes::Bytes;
+use ctrler_client::leases::Leases;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use world::codec::{decode_versioned, encode_versioned};
@@ -60,6 +61,10 @@ pub enum Request {
     Overload,
     /// Asks whether it was removed from its group.
     Removal,
+    /// Asks a member which setting for leases it acts on.
+    Leases,
+    /// Asks whether its disk is so short that it refuses to lead.
+    IsShort,
 }
 
 /// The answer to a [`Request`].
@@ -92,6 +97,10 @@ pub enum Response {
     Overload(Overload),
     /// To Removal: true once it has heard that its removal is committed. A spare says false.
     Removal(bool),
+    /// To Leases. The default: it has not heard the setting, or has lost the controllers.
+    Leases(Leases),
+    /// To IsShort.
+    IsShort(bool),
 }
 
 /// Asks a server whether it has heard that its removal from its group is committed. `None`: it does
@@ -100,6 +109,24 @@ pub async fn ask_removal(link: &Link, deadline: Duration) -> Option<bool> {
     let reply = link.call(CHANNEL, Request::Removal.to_bytes(), deadline);
     match Response::from_bytes(&reply.await.ok()?)? {
         Response::Removal(is_removed) => Some(is_removed),
+        _ => None,
+    }
+}
+
+/// Asks a member which setting for leases it acts on. `None`: it does not say.
+pub async fn ask_leases(link: &Link, deadline: Duration) -> Option<Leases> {
+    let reply = link.call(CHANNEL, Request::Leases.to_bytes(), deadline);
+    match Response::from_bytes(&reply.await.ok()?)? {
+        Response::Leases(leases) => Some(leases),
+        _ => None,
+    }
+}
+
+/// Asks a member whether its disk is so short that it refuses to lead. `None`: it does not say.
+pub(crate) async fn ask_is_short(link: &Link, deadline: Duration) -> Option<bool> {
+    let reply = link.call(CHANNEL, Request::IsShort.to_bytes(), deadline);
+    match Response::from_bytes(&reply.await.ok()?)? {
+        Response::IsShort(is_short) => Some(is_short),
         _ => None,
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::common::{StateMachine, addresses, join, leave, settled};
 use ctrler::access::secret::{self, ClusterSecret};
+use ctrler::leases::Leases;
 use ctrler::machine::{ClusterInfo, Command, CommandV1, Controller, LEVEL};
 use ctrler_client::api::{Change, Request, Response};
 use ctrler_client::config::MembershipIndex;
@@ -397,5 +398,27 @@ fn golden_secret() {
         assert_eq!(hex(&state.apply_raw(&command)), "0001");
         let row = state.rows.get(b"k").unwrap().expect("the secret's row");
         assert_eq!(hex(&row), format!("00{golden}"));
+    }
+}
+
+/// The setting for leases in the log and in its row. Only its next version takes effect.
+#[test]
+fn golden_leases() {
+    let command = |version, is_on| Command::encode(CommandV1::Leases(Leases { version, is_on }));
+    let row = |state: &StateMachine| state.rows.get(b"e").unwrap().map(|row| hex(&row));
+    assert_eq!(hex(&command(1, true)), "000c0101");
+    let mut state = StateMachine::new(10);
+    state.apply(CommandV1::Level(5));
+    state.apply_raw(&command(1, true));
+    state.apply(CommandV1::Level(6));
+    assert_eq!(row(&state), None);
+    for _ in 0..2 {
+        assert_eq!(hex(&state.apply_raw(&command(1, true))), "0001");
+        assert_eq!(row(&state).as_deref(), Some("000101"));
+    }
+    assert_eq!(hex(&state.apply_raw(&command(2, false))), "0001");
+    for version in [1, 2, 4] {
+        assert!(hex(&state.apply_raw(&command(version, true))).starts_with("01"));
+        assert_eq!(row(&state).as_deref(), Some("000200"));
     }
 }

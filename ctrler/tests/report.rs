@@ -72,6 +72,13 @@ fn golden_bytes() {
 fn golden_bytes_of_removal() {
     assert_eq!(Request::Removal.to_bytes(), [0, 11][..]);
     assert_eq!(Response::Removal(true).to_bytes(), [0, 12, 1][..]);
+    assert_eq!(Request::Leases.to_bytes(), [0, 12][..]);
+    assert_eq!(
+        Response::Leases(Default::default()).to_bytes(),
+        [0, 13, 0, 0][..]
+    );
+    assert_eq!(Request::IsShort.to_bytes(), [0, 13][..]);
+    assert_eq!(Response::IsShort(true).to_bytes(), [0, 14, 1][..]);
 }
 
 #[test]

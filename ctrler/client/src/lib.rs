@@ -20,6 +20,8 @@ pub mod finder;
 pub mod group;
 #[doc(hidden)]
 pub mod leader;
+#[doc(hidden)]
+pub mod leases;
 pub mod level;
 #[doc(hidden)]
 pub mod report;

@@ -11,6 +11,7 @@
 //!
 //! A voter is only ever replaced, by a learner that has caught up. So a mistake costs a copy.
 
+mod leadership;
 mod plan;
 mod record;
 mod requests;

@@ -102,6 +102,7 @@ pub fn plan(survey: &Survey, watch: &Watch, record: &Record, settings: Settings)
             if !was_growing && !planning.is_growing() {
                 planning.balance();
             }
+            planning.prefer_zone();
             planning.spread_leaders();
         }
     }

@@ -28,6 +28,9 @@ pub struct Record {
     /// only if it is set.
     #[serde(skip)]
     pub supervision: Option<Supervision>,
+    /// The zone in which the leaders are kept. It is stored like the supervision.
+    #[serde(skip)]
+    pub preferred_zone: Option<String>,
     pub(crate) decisions: u64,
     pub(crate) copies: BTreeMap<GroupId, Copy>,
     /// No disk is assigned twice.
@@ -144,6 +147,8 @@ pub enum Reason {
     Sick,
     /// The group has fewer voters than are wanted.
     TooFew,
+    /// The leader is outside of the preferred zone.
+    Preferred,
 }
 
 impl Record {
@@ -308,6 +313,11 @@ impl Record {
 
     pub(crate) fn is_forming(&self, group: GroupId) -> bool {
         self.forming.is_some_and(|(forming, _)| forming == group)
+    }
+
+    /// Whether a server is in the zone in which the leaders are kept.
+    pub fn prefers(&self, server: &Server) -> bool {
+        self.preferred_zone.as_ref() == Some(&server.zone)
     }
 
     /// The drain of a server's machine, unless it is over.

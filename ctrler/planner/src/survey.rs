@@ -1,7 +1,7 @@
 //! The cluster as one round of questions has found it.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The number of a group.
@@ -33,6 +33,8 @@ pub struct Survey {
     pub sick: BTreeMap<DiskId, &'static str>,
     /// The free bytes that data may take on each server that tells them.
     pub rooms: BTreeMap<DiskId, u64>,
+    /// The followers in the preferred zone that would refuse to lead, because their disk is short.
+    pub short: BTreeSet<DiskId>,
     /// For each member that lacks committed entries, numbers that change while it advances.
     pub copied: BTreeMap<DiskId, (u64, u64)>,
 }

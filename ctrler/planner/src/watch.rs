@@ -1,7 +1,8 @@
 //! For how long one leader has seen each server absent, sick or steady. It counts only time that it
 //! has watched, so a leader that is new, or was paused or cut off, takes nobody for dead.
 
-use crate::record::Record;
+use crate::leadership::Leadership;
+use crate::record::{Decision, Record};
 use crate::survey::{Contact, DiskId, Group, Survey};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +34,10 @@ struct Counts {
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
-pub struct Watch(BTreeMap<DiskId, Counts>);
+pub struct Watch {
+    counts: BTreeMap<DiskId, Counts>,
+    leadership: Leadership,
+}
 
 impl Watch {
     /// That of a new leader, whose predecessor has found these spares steady.
@@ -42,13 +46,17 @@ impl Watch {
             well: STEADY,
             ..Counts::default()
         };
-        Watch(spares.into_iter().map(|disk| (disk, steady)).collect())
+        Watch {
+            counts: spares.into_iter().map(|disk| (disk, steady)).collect(),
+            leadership: Leadership::default(),
+        }
     }
 
     /// Takes in a survey that has come `elapsed` after the last one. The `record` is that whose
     /// [`requests`](crate::requests) are sent: a dry run has none, and admits nobody.
     pub fn observe(&mut self, survey: &Survey, record: Option<&Record>, elapsed: Duration) {
-        let (time, before) = (elapsed.min(2 * INTERVAL), std::mem::take(&mut self.0));
+        let (time, before) = (elapsed.min(2 * INTERVAL), std::mem::take(&mut self.counts));
+        self.leadership.observe(survey, time);
         let of = |disk| before.get(&disk).copied().unwrap_or_default();
         let well = |disk| match before.get(&disk).map(|old| old.well + time) {
             Some(well) if well >= STEADY => Counts {
@@ -78,21 +86,23 @@ impl Watch {
             _ => Counts::default(),
         };
         for disk in survey.spares.iter().map(|spare| spare.server.disk) {
-            self.0.insert(disk, well(disk));
+            self.counts.insert(disk, well(disk));
         }
         // One that was given to a group is missed until it is a member, unless it answers and the
         // group cannot admit it.
         for (id, copy) in record.iter().flat_map(|record| &record.copies) {
             let disk = copy.server.disk;
-            if !self.0.contains_key(&disk) || survey.groups.get(id).is_some_and(Group::is_at_rest) {
-                self.0.insert(disk, absent(disk));
+            if !self.counts.contains_key(&disk)
+                || survey.groups.get(id).is_some_and(Group::is_at_rest)
+            {
+                self.counts.insert(disk, absent(disk));
             }
         }
         for (id, growth) in record.iter().flat_map(|record| record.growths()) {
             let can_admit = survey.groups.get(id).is_some_and(Group::can_admit);
             for disk in growth.servers.iter().map(|server| server.disk) {
-                if !self.0.contains_key(&disk) || can_admit {
-                    self.0.insert(disk, absent(disk));
+                if !self.counts.contains_key(&disk) || can_admit {
+                    self.counts.insert(disk, absent(disk));
                 }
             }
         }
@@ -116,40 +126,53 @@ impl Watch {
                     Some((before, still)) if before == *now => (before, still + time),
                     _ => (*now, Duration::ZERO),
                 });
-                self.0.insert(disk, counts);
+                self.counts.insert(disk, counts);
                 if let Contact::Emptied(empty) = &member.contact {
-                    self.0.insert(empty.disk, well(empty.disk));
+                    self.counts.insert(empty.disk, well(empty.disk));
                 }
             }
         }
+    }
+
+    /// Takes in a decision about `survey` that was committed.
+    pub fn note(&mut self, survey: &Survey, decision: &Decision) {
+        self.leadership.note(survey, decision);
+    }
+
+    /// Whether a member has lately lost its leadership, or has not taken it.
+    pub(crate) fn backs_off(&self, disk: DiskId) -> bool {
+        self.leadership.backs_off(disk)
     }
 
     /// Whether a server is absent or sick now, and was so for this long in all since it was last
     /// steady.
     pub(crate) fn is_gone(&self, disk: DiskId, after: Duration) -> bool {
         let is_gone = |of: &Counts| of.is_absent && of.absent >= after && of.misses >= MISSES;
-        self.0.get(&disk).is_some_and(is_gone)
+        self.counts.get(&disk).is_some_and(is_gone)
     }
 
     /// Whether a member lacks committed entries, and has come no further for this long.
     pub(crate) fn stands_still(&self, disk: DiskId, after: Duration) -> bool {
-        let copied = self.0.get(&disk).and_then(|of| of.copied);
+        let copied = self.counts.get(&disk).and_then(|of| of.copied);
         copied.is_some_and(|(_, still)| still >= after.max(STILL))
     }
 
     /// For how long a server that is absent now has been so.
     pub fn absence(&self, disk: DiskId) -> Option<Duration> {
-        let counts = self.0.get(&disk).filter(|of| of.is_absent && !of.is_sick);
+        let counts = self
+            .counts
+            .get(&disk)
+            .filter(|of| of.is_absent && !of.is_sick);
         counts.map(|of| of.absent)
     }
 
     /// Whether a server has been well for a minute.
     pub fn is_steady(&self, disk: DiskId) -> bool {
-        self.0.get(&disk).is_some_and(|of| of.well >= STEADY)
+        self.counts.get(&disk).is_some_and(|of| of.well >= STEADY)
     }
 
     /// Whether an empty disk at the address of a member is no passing mistake.
     pub(crate) fn has_stayed(&self, disk: DiskId) -> bool {
-        self.0.get(&disk).is_some_and(|of| of.well >= EMPTY)
+        self.counts.get(&disk).is_some_and(|of| of.well >= EMPTY)
     }
 }

@@ -6,3 +6,4 @@ mod repair;
 mod schedules;
 mod sick;
 mod size;
+mod zones;

@@ -225,6 +225,7 @@ impl Model {
         assert!(decisions.len() <= 3, "{decisions:?}");
         self.waits = waits;
         for decision in decisions {
+            self.watch.note(&survey, &decision);
             assert!(self.commit(decision), "it is the only planner");
         }
         for (id, request) in requests(&survey, &self.record) {

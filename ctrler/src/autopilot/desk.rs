@@ -4,11 +4,10 @@
 use super::spare::Assignment;
 use super::state::State;
 use super::{
-    Draining, Entry, Mode, Order, Outlook, Overview, Request, SUPERVISION_LEVEL, Spare, words,
+    Draining, Entry, Mode, Order, Outlook, Overview, PREFERENCE_LEVEL, Request, SUPERVISION_LEVEL,
+    Spare, words,
 };
-use crate::machine::{
-    CommandV1, Controller, LEVEL_QUERY, Placement, Stored, Update, autopilot_query,
-};
+use crate::machine::{CommandV1, Controller, Placement, Stored, Update, autopilot_query};
 use crate::server::leading::{self, commit};
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
@@ -83,6 +82,9 @@ impl Desk {
             Request::IsSupervised => {
                 leading::reply(self.overview(0).await.map(|it| it.is_supervised))
             }
+            Request::PreferredZone => {
+                leading::reply(self.read(0).await.map(|it| it.state.record.preferred_zone))
+            }
         }
     }
 
@@ -138,22 +140,19 @@ impl Desk {
     }
 
     async fn obey(&self, number: u64, order: &Order, by: &str) -> Result<(), Refusal> {
+        let names_zone = matches!(order, Order::PreferZone(Some(_)));
         if matches!(order, Order::Supervise(_)) {
-            let query = Bytes::from_static(LEVEL_QUERY);
-            let level: Option<u32> = leading::read(&self.replica, query).await?;
-            match level {
-                None => return Err(Reply::Busy),
-                Some(level) if level < SUPERVISION_LEVEL => {
-                    return Err(Reply::Invalid(format!(
-                        "the cluster has feature level {level}, and supervised machines need \
-                         {SUPERVISION_LEVEL}: run `kvctl upgrade finish`"
-                    )));
-                }
-                Some(_) => {}
-            }
+            leading::check_level(&self.replica, SUPERVISION_LEVEL, "supervised machines").await?;
+        } else if names_zone {
+            leading::check_level(&self.replica, PREFERENCE_LEVEL, "preferred zones").await?;
         }
+        let has_surveyed = !lock(&self.found).led.is_empty();
         let mut read = self.read(0).await?;
-        let spares = Vec::from_iter(self.offers().into_iter().map(|(spare, _)| spare.machine));
+        // The next survey stores the servers' zones, and the caller asks again.
+        if names_zone && !has_surveyed && read.state.settings.mode != Mode::Off {
+            return Err(Reply::Busy);
+        }
+        let spares = Vec::from_iter(self.offers().into_iter().map(|(spare, _)| spare));
         match read.state.obey(number, order, read.now, &spares) {
             Ok(true) => (self.store(&mut read, &[words::ordered(order, by)], None)).await,
             Ok(false) => Ok(()),
@@ -240,6 +239,7 @@ impl Desk {
             outlook: found.outlook.clone(),
             log,
             is_supervised: record.wanted_voters().is_some(),
+            preferred_zone: record.preferred_zone.clone(),
         })
     }
 }

@@ -34,6 +34,8 @@ pub const CHANNEL: u8 = 8;
 
 /// The feature level from which [`Order::Supervise`] is taken, and groups grow by it.
 pub const SUPERVISION_LEVEL: u32 = 6;
+/// The feature level from which [`Order::PreferZone`] is taken.
+pub const PREFERENCE_LEVEL: u32 = 6;
 
 /// A call on [`CHANNEL`]. The order of variants and fields is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,13 +50,18 @@ pub enum Request {
     Change(u64, Change),
     /// To the leader of the controllers: asks for [`Overview::is_supervised`].
     IsSupervised,
+    /// To the same: asks for [`Overview::preferred_zone`].
+    PreferredZone,
 }
 
 impl Request {
     /// The request in words, if it changes the cluster.
     pub fn audited(&self) -> Option<String> {
         match self {
-            Request::Overview(_) | Request::Offer(..) | Request::IsSupervised => None,
+            Request::Overview(_)
+            | Request::Offer(..)
+            | Request::IsSupervised
+            | Request::PreferredZone => None,
             Request::Order(_, order) => Some(format!("autopilot: {}", words::order(order))),
             Request::Change(group, change) => Some(change.audited(*group)),
         }
@@ -69,6 +76,25 @@ pub async fn overview(
 ) -> Result<Overview, ClientError> {
     let request = Request::Overview(entries);
     (ctrlers.call_leader(CHANNEL, &request, false, deadline)).await
+}
+
+/// Like [`overview`], and with the preferred zone.
+pub async fn overview_with_zone(
+    ctrlers: &Client,
+    entries: u32,
+    deadline: Duration,
+) -> Result<Overview, ClientError> {
+    let zone = ctrlers.call_leader(CHANNEL, &Request::PreferredZone, false, deadline);
+    let (rest, zone) = tokio::join!(overview(ctrlers, entries, deadline), zone);
+    let preferred_zone = match zone {
+        // A controller of 0.5.0 does not know the request.
+        Err(ClientError::Invalid(_)) => None,
+        zone => zone?,
+    };
+    Ok(Overview {
+        preferred_zone,
+        ..rest?
+    })
 }
 
 /// Whether the machines run `holdfast start`. Without an answer, they do not.

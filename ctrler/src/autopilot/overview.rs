@@ -31,6 +31,10 @@ pub struct Overview {
     /// [`is_supervised`](super::is_supervised) tells this to other processes.
     #[serde(skip)]
     pub is_supervised: bool,
+    /// The zone in which the leaders are kept. Likewise, only
+    /// [`overview_with_zone`](super::overview_with_zone) tells it.
+    #[serde(skip)]
+    pub preferred_zone: Option<String>,
 }
 
 /// A server that waits for a group.

@@ -4,13 +4,13 @@ use super::desk::{Desk, Found, Read};
 use super::survey::{Loads, Round, registry};
 use super::{CHANNEL, Change, Entry, Mode, Outlook, Request, words};
 use crate::machine::Placement;
-use crate::report::Sight;
+use crate::report::{self, Sight};
 use crate::server::leading;
 use ctrler_client::api;
 use ctrler_client::config::{self, GroupId};
 use ctrler_client::leader::{Refusal, Reply};
 use ctrler_planner::{
-    self as planner, Action, CONTROLLERS, Decision, Drain, INTERVAL, Plan, Survey, Watch,
+    self as planner, Action, CONTROLLERS, Decision, DiskId, Drain, INTERVAL, Plan, Survey, Watch,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,7 +92,8 @@ impl<'a> Pilot<'a> {
         let round = self.ask_all(&read).await?;
         let elapsed = std::mem::replace(&mut self.last, now()).elapsed();
         self.loads.observe(&round, elapsed);
-        let survey = round.survey(&read.state, &self.loads, read.now);
+        let mut survey = round.survey(&read.state, &self.loads, read.now);
+        survey.short = self.ask_short(&survey, &read.state.record).await;
         let members = survey.groups.values().flat_map(|group| &group.members);
         self.named = members.map(|one| one.server.address.clone()).collect();
         let acted_on = (read.state.settings.mode == Mode::On).then_some(&read.state.record);
@@ -176,6 +177,28 @@ impl<'a> Pilot<'a> {
         Ok(round)
     }
 
+    /// Finds [`Survey::short`]. It asks only in groups that are led in another zone.
+    async fn ask_short(&self, survey: &Survey, record: &planner::Record) -> BTreeSet<DiskId> {
+        let mut asked = Vec::new();
+        for group in survey.groups.values() {
+            let preferred = Vec::from_iter(group.voters().filter(|it| record.prefers(&it.server)));
+            if preferred.iter().any(|one| Some(one.node) == group.leader) {
+                continue;
+            }
+            for member in preferred {
+                let disk = member.server.disk;
+                if self.watch.is_steady(disk)
+                    && let Some(link) = self.links.get(&member.server.address)
+                {
+                    asked.push(async move {
+                        (report::ask_is_short(link, ASK).await == Some(true)).then_some(disk)
+                    });
+                }
+            }
+        }
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
     /// Logs the decisions that the last dry run has not made.
     async fn log_only(
         &mut self,
@@ -229,6 +252,7 @@ impl<'a> Pilot<'a> {
                 }
                 Err(refusal) => return Err(refusal),
             }
+            self.watch.note(survey, decision);
             let leads = round.leader(id).and_then(|(_, sight)| sight.leads.as_ref());
             if let (Action::Transfer(to), Some((term, _))) = (&decision.action, leads) {
                 changes.push((id, Change::Transfer(*to, *term)));

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ctrler_client::config::{GroupId, MAX_GROUPS};
 use ctrler_planner::{DiskId, Drain, Record, Server, Supervision};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use world::codec::{decode, encode};
 
@@ -13,6 +13,8 @@ use world::codec::{decode, encode};
 const ORDERS: usize = 64;
 /// Most voters that can be wanted for a group.
 const MAX_VOTERS: u32 = 7;
+/// Most machines or zones that an error names.
+const NAMED: usize = 12;
 
 /// What the autopilot may do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +76,8 @@ pub enum Order {
     /// autopilot that has never had an order is turned on, with [`Settings::grows`]. A repetition
     /// has no effect.
     Supervise(u32),
+    /// Keeps the leaders in this zone, or in none.
+    PreferZone(Option<String>),
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -95,6 +99,8 @@ enum Versioned<S> {
     V1(S),
     /// From [`SUPERVISION_LEVEL`](super::SUPERVISION_LEVEL) on.
     V2(S, Supervision),
+    /// With a preferred zone, from [`PREFERENCE_LEVEL`](super::PREFERENCE_LEVEL) on.
+    V3(S, Option<Supervision>, String),
 }
 
 impl Default for Settings {
@@ -121,9 +127,11 @@ impl Mode {
 
 impl State {
     pub(super) fn to_bytes(&self) -> Bytes {
-        encode(&match self.record.supervision.clone() {
-            None => Versioned::V1(self),
-            Some(supervision) => Versioned::V2(self, supervision),
+        let zone = self.record.preferred_zone.clone();
+        encode(&match (self.record.supervision.clone(), zone) {
+            (None, None) => Versioned::V1(self),
+            (Some(supervision), None) => Versioned::V2(self, supervision),
+            (supervision, Some(zone)) => Versioned::V3(self, supervision, zone),
         })
     }
 
@@ -135,22 +143,27 @@ impl State {
                 state.record.supervision = Some(supervision);
                 state
             }
+            Versioned::V3(mut state, supervision, zone) => {
+                state.record.supervision = supervision;
+                state.record.preferred_zone = Some(zone);
+                state
+            }
         })
     }
 
-    /// Carries out an order at a log time. False: there is nothing to store. `spares`: the machines
-    /// of those.
+    /// Carries out an order at a log time. False: there is nothing to store.
     pub(super) fn obey(
         &mut self,
         number: u64,
         order: &Order,
         now: Duration,
-        spares: &[String],
+        spares: &[Server],
     ) -> Result<bool, String> {
         let is_set = !self.orders.is_empty();
         let holds_already = match order {
             Order::Tune(tuning) => is_set && tuning.if_unset,
             Order::Supervise(voters) => self.record.wanted_voters() == Some(*voters),
+            Order::PreferZone(None) => self.record.preferred_zone.is_none(),
             _ => false,
         };
         if holds_already || self.orders.contains(&number) {
@@ -172,12 +185,14 @@ impl State {
                     keeps: new.keeps.unwrap_or(settings.keeps),
                 }
             }
-            Order::Drain(..) | Order::AddGroups(_) if settings.mode == Mode::Off => {
+            Order::Drain(..) | Order::AddGroups(_) | Order::PreferZone(Some(_))
+                if settings.mode == Mode::Off =>
+            {
                 return Err("the autopilot is off: first run `kvctl autopilot on`".into());
             }
             Order::Drain(machine, time) => {
-                let members = self.servers.values().flatten().map(|one| &one.machine);
-                let mut known = Vec::from_iter(members.chain(spares));
+                let servers = self.servers.values().flatten().chain(spares);
+                let mut known = Vec::from_iter(servers.map(|one| &one.machine));
                 known.sort();
                 known.dedup();
                 if !known.contains(&machine) && !record.drains.contains_key(machine) {
@@ -185,7 +200,7 @@ impl State {
                         true => "the autopilot has not looked at the servers yet: try again".into(),
                         false => format!(
                             "no server runs on {machine:?}: expected a machine such as {:?}",
-                            &known[..known.len().min(12)]
+                            &known[..known.len().min(NAMED)]
                         ),
                     });
                 }
@@ -216,6 +231,12 @@ impl State {
                     (settings.mode, settings.grows) = (Mode::On, true);
                 }
             }
+            Order::PreferZone(zone) => {
+                if let Some(zone) = zone {
+                    check_zone(zone, self.servers.values().flatten().chain(spares))?;
+                }
+                record.preferred_zone.clone_from(zone);
+            }
         }
         if self.orders.len() == ORDERS {
             self.orders.pop_front();
@@ -223,6 +244,20 @@ impl State {
         self.orders.push_back(number);
         Ok(true)
     }
+}
+
+/// Checks that one of the servers is in a zone.
+fn check_zone<'a>(zone: &str, servers: impl Iterator<Item = &'a Server>) -> Result<(), String> {
+    let mut zones = BTreeSet::from_iter(servers.map(|one| one.zone.as_str()));
+    zones.remove("");
+    if zones.contains(zone) {
+        return Ok(());
+    }
+    let named = Vec::from_iter(zones.into_iter().take(NAMED));
+    Err(match named.is_empty() {
+        true => "no server has a zone: start the servers with --zone".into(),
+        false => format!("no server is in the zone {zone:?}: expected a zone such as {named:?}"),
+    })
 }
 
 #[cfg(test)]
@@ -315,6 +350,41 @@ mod tests {
         assert!(bytes.ends_with(&[4, 1, 2, 3, 4, 3, 0]));
         let read = State::from_bytes(&bytes).expect("it is known");
         assert_eq!(read.record.wanted_voters(), Some(3));
+    }
+
+    #[test]
+    fn a_preferred_zone_must_exist_and_is_stored_only_while_it_is_set() {
+        let obey = |state: &mut State, number: u64, order: Order| {
+            state.obey(number, &order, Duration::ZERO, &[])
+        };
+        let prefer = |zone: &str| Order::PreferZone(Some(zone.into()));
+        let mut state = State::default();
+        let refusal = obey(&mut state, 1, prefer("a")).unwrap_err();
+        assert!(refusal.contains("kvctl autopilot on"), "{refusal}");
+        assert_eq!(obey(&mut state, 2, Order::PreferZone(None)), Ok(false));
+        assert_eq!(obey(&mut state, 3, tune(Mode::On, true)), Ok(true));
+        state.servers.insert(1, vec![Server::default()]);
+        let refusal = obey(&mut state, 4, prefer("")).unwrap_err();
+        assert!(refusal.contains("--zone"), "{refusal}");
+        let servers = ["b", "a"].map(|zone| Server {
+            zone: zone.into(),
+            ..Server::default()
+        });
+        state.servers.insert(2, servers.into());
+        let refusal = obey(&mut state, 5, prefer("A")).unwrap_err();
+        assert!(refusal.ends_with(r#"["a", "b"]"#), "{refusal}");
+
+        assert_eq!(obey(&mut state, 6, prefer("a")), Ok(true));
+        let bytes = state.to_bytes();
+        assert!(bytes[0] == 2 && bytes.ends_with(&[2, 3, 6, 0, 1, b'a']));
+        assert_eq!(obey(&mut state, 7, Order::PreferZone(None)), Ok(true));
+        assert_eq!(state.to_bytes()[0], 0);
+
+        assert_eq!(obey(&mut state, 8, Order::Supervise(3)), Ok(true));
+        assert_eq!(obey(&mut state, 9, prefer("b")), Ok(true));
+        let read = State::from_bytes(&state.to_bytes()).expect("it is known");
+        assert_eq!(read.record.wanted_voters(), Some(3));
+        assert_eq!(read.record.preferred_zone.as_deref(), Some("b"));
     }
 
     #[test]

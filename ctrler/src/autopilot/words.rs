@@ -29,6 +29,8 @@ pub(super) fn order(order: &Order) -> String {
         Order::NoGroups => "add no more groups".into(),
         Order::Confirm => "confirm the addresses of the controllers".into(),
         Order::Supervise(voters) => format!("keep {voters} voters in every group"),
+        Order::PreferZone(Some(zone)) => format!("prefer the zone {zone:?} for leaders"),
+        Order::PreferZone(None) => "prefer no zone for leaders".into(),
     }
 }
 
@@ -107,6 +109,7 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
         (Reason::Full, _) => ("full", ", because the quotas are nearly used up"),
         (Reason::Surplus, _) => ("surplus", ", because there are spares left over"),
         (Reason::TooFew, _) => ("too-few", ", because there are too few copies"),
+        (Reason::Preferred, _) => ("preferred", ", because its zone is preferred"),
         (Reason::Next, _) => ("next", ""),
         (Reason::Stuck, _) => ("stuck", ", because it cannot finish"),
         (Reason::Uneven, Action::Transfer(_)) => ("uneven", ", to spread the leaders"),

@@ -3,9 +3,10 @@
 use super::Update;
 use super::users::{PATCH_LEVEL, USERS_LEVEL};
 use crate::access::secret::{self, ClusterSecret};
-use crate::cancel;
+use crate::{cancel, leases};
 use bytes::Bytes;
 use ctrler_client::api::Change;
+use ctrler_client::leases::Leases;
 use ctrler_client::users::Users;
 use ctrler_client::users::patch::Patch;
 use raft::session::Seq;
@@ -59,6 +60,9 @@ pub enum CommandV1 {
     /// Gives the cluster its secret, or says that all members have it. The reply is a
     /// `Result<bool, String>`. Level 6.
     Secret(ClusterSecret),
+    /// Replaces the setting for leases by its next version. The reply is a `Result<bool, String>`.
+    /// Level 6.
+    Leases(Leases),
 }
 
 impl CommandV1 {
@@ -71,6 +75,7 @@ impl CommandV1 {
             CommandV1::PatchUsers(_) => PATCH_LEVEL,
             CommandV1::ForgetCancels(_) => cancel::FORGET_LEVEL,
             CommandV1::Secret(_) => secret::LEVEL,
+            CommandV1::Leases(_) => leases::LEVEL,
             _ => 1,
         }
     }

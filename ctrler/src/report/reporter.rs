@@ -5,6 +5,7 @@ use super::overload::Meter;
 use super::round_trips::RoundTrips;
 use super::{Activity, Arriving, Backups, OldLock, Report, Request, Response, Sight, Tls};
 use bytes::Bytes;
+use ctrler_client::leases::Leases;
 use raft::{Machine, Replica};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ pub struct Reporter<M: Machine> {
     history: Mutex<History>,
     meter: Mutex<Meter>,
     round_trips: RoundTrips,
+    leases: Mutex<Leases>,
 }
 
 impl<M: Machine> Reporter<M> {
@@ -42,7 +44,19 @@ impl<M: Machine> Reporter<M> {
             history: Mutex::default(),
             meter: Mutex::new(Meter::new(usage)),
             round_trips: RoundTrips::default(),
+            leases: Mutex::default(),
         }
+    }
+
+    /// The setting for leases that the replica acts on.
+    pub(crate) fn leases(&self) -> Leases {
+        *lock(&self.leases)
+    }
+
+    /// Gives the replica a setting for leases. It is reported only once it is in force.
+    pub(crate) fn set_leases(&self, new: Leases) {
+        self.replica.set_leases(new.is_on);
+        *lock(&self.leases) = new;
     }
 
     /// Takes a sample at the end of each [`PERIOD`].
@@ -89,6 +103,8 @@ impl<M: Machine> Reporter<M> {
             Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica))),
             Some(Request::Overload) => Response::Overload(lock(&self.meter).read(now())),
             Some(Request::Removal) => Response::Removal(self.replica.successors().is_some()),
+            Some(Request::Leases) => Response::Leases(self.leases()),
+            Some(Request::IsShort) => Response::IsShort(self.replica.status().disk_short),
             Some(Request::Health) => Response::Health(Box::new(self.replica.health())),
             Some(
                 Request::Hottest | Request::Largest(..) | Request::Families | Request::Indexes,

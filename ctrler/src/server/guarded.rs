@@ -4,7 +4,7 @@
 use super::{CtrlerService, MAX_DEADLINE, leading, users};
 use crate::access::{Guard, Refusal, audit, secret};
 use crate::autopilot::{self, Desk};
-use crate::{cancel, finding, report};
+use crate::{cancel, finding, leases, report};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Change, Request, Response};
 use ctrler_client::finder::Finder;
@@ -92,6 +92,11 @@ impl Guarded {
         {
             return Box::pin(leading::cancel(self.inner.replica.clone(), request));
         }
+        if channel == leases::CHANNEL
+            && let Some(request) = decode_versioned(&body)
+        {
+            return Box::pin(leading::leases(self.inner.replica.clone(), request));
+        }
         if channel == secret::CHANNEL {
             return Box::pin(super::secret::answer(self.inner.replica.clone()));
         }
@@ -118,9 +123,12 @@ impl Guarded {
             },
             report::CHANNEL | directory::CHANNEL => guard.check_user(peer)?,
             autopilot::CHANNEL => match decode_versioned(body) {
-                Some(autopilot::Request::Overview(_) | autopilot::Request::IsSupervised) | None => {
-                    guard.check_user(peer)?
-                }
+                Some(
+                    autopilot::Request::Overview(_)
+                    | autopilot::Request::IsSupervised
+                    | autopilot::Request::PreferredZone,
+                )
+                | None => guard.check_user(peer)?,
                 Some(request) => return guard.check_admin(peer).map(|()| request.audited()),
             },
             cancel::CHANNEL => match decode_versioned(body) {
@@ -133,6 +141,13 @@ impl Guarded {
                     }
                     let checked = guard.check_member(peer, step.keeper);
                     checked.map_err(Refusal::Denied)?;
+                }
+            },
+            leases::CHANNEL => match decode_versioned(body) {
+                Some(leases::Request::Get) | None => guard.check_user(peer)?,
+                Some(leases::Request::Set(new)) => {
+                    let change = format!("leases: {}", if new.is_on { "on" } else { "off" });
+                    return guard.check_admin(peer).map(|()| Some(change));
                 }
             },
             secret::CHANNEL if !peer.is_server() => {
@@ -151,7 +166,7 @@ fn refusal(channel: u8, why: Refusal) -> Bytes {
         (level::CHANNEL, Refusal::Denied(why)) => level::Response::Invalid(why).to_bytes(),
         (wire::CHANNEL, Refusal::Busy) => wire::Response::Busy.to_bytes(),
         (wire::CHANNEL, Refusal::Denied(why)) => wire::Response::Invalid(why).to_bytes(),
-        (autopilot::CHANNEL | cancel::CHANNEL | secret::CHANNEL, why) => {
+        (autopilot::CHANNEL | cancel::CHANNEL | leases::CHANNEL | secret::CHANNEL, why) => {
             why.into_reply().to_bytes()
         }
         (_, Refusal::Busy) => encode(&Response::Busy),
@@ -215,7 +230,10 @@ fn is_done(channel: u8, answer: &[u8]) -> Option<bool> {
             answer => Some(matches!(answer, level::Response::Level(_))),
         };
     }
-    if matches!(channel, autopilot::CHANNEL | cancel::CHANNEL) {
+    if matches!(
+        channel,
+        autopilot::CHANNEL | cancel::CHANNEL | leases::CHANNEL
+    ) {
         return audit::is_done(answer);
     }
     match decode(answer)? {

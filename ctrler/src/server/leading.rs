@@ -2,9 +2,11 @@
 
 use super::level;
 use crate::cancel::{Fates, Request};
-use crate::machine::{Command, CommandV1, Controller, fates_query};
+use crate::leases;
+use crate::machine::{Command, CommandV1, Controller, LEVEL_QUERY, fates_query, leases_query};
 use bytes::Bytes;
 use ctrler_client::leader::{Refusal, Reply};
+use ctrler_client::leases::Leases;
 use raft::replica::{ProposeError, Replica};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,6 +38,22 @@ pub(crate) async fn read<T: DeserializeOwned>(
     reply.and_then(|reply| decode(&reply)).ok_or(Reply::Busy)
 }
 
+/// Refuses `features`, a plural, unless the cluster has the level that they need.
+pub(crate) async fn check_level(
+    replica: &Replica<Controller>,
+    needed: u32,
+    features: &str,
+) -> Result<(), Refusal> {
+    match read::<Option<u32>>(replica, Bytes::from_static(LEVEL_QUERY)).await? {
+        None => Err(Reply::Busy),
+        Some(level) if level < needed => Err(Reply::Invalid(format!(
+            "the cluster has feature level {level}, and {features} need {needed}: run `kvctl \
+             upgrade finish`"
+        ))),
+        Some(_) => Ok(()),
+    }
+}
+
 /// Commits a command of a level that the cluster has, whose reply is a `Result<bool, String>`.
 pub(crate) async fn commit(
     replica: &Replica<Controller>,
@@ -60,5 +78,18 @@ pub(super) async fn cancel(replica: Replica<Controller>, request: Request) -> By
     match request {
         Request::Fates(num) => reply::<Fates>(read(&replica, fates_query(num)).await),
         Request::Step(step) => reply(commit(&replica, CommandV1::Cancel(step)).await),
+    }
+}
+
+/// Answers a call about the setting for leases.
+pub(super) async fn leases(replica: Replica<Controller>, request: leases::Request) -> Bytes {
+    match request {
+        leases::Request::Get => reply::<Leases>(read(&replica, leases_query()).await),
+        leases::Request::Set(new) => {
+            reply(match check_level(&replica, leases::LEVEL, "leases").await {
+                Ok(()) => commit(&replica, CommandV1::Leases(new)).await,
+                refused => refused,
+            })
+        }
     }
 }

@@ -3,8 +3,9 @@
 use super::level;
 use crate::access::{Guard, audit, password};
 use crate::machine::users::{Judged, PATCH_LEVEL, Query};
-use crate::machine::{Command, CommandV1, Controller};
+use crate::machine::{Command, CommandV1, Controller, leases_query};
 use ctrler_client::Client;
+use ctrler_client::leases::Leases;
 use ctrler_client::users::patch::{News, Patch};
 use ctrler_client::users::wire::{HOLD, Request, Response};
 use ctrler_client::users::{MAX_USERS_BEFORE_PATCHES, Users};
@@ -25,9 +26,17 @@ pub(super) async fn answer(
 ) -> Response {
     let patch = match Request::from_bytes(body) {
         Some(Request::Watch(known)) => {
-            return watch(replica, known.map_or(Query::Table, Query::TableUnless)).await;
+            return watch(
+                replica,
+                known.map_or(Query::Table, Query::TableUnless),
+                None,
+            )
+            .await;
         }
-        Some(Request::Follow(known)) => return watch(replica, Query::Since(known)).await,
+        Some(Request::Follow(known)) => return watch(replica, Query::Since(known), None).await,
+        Some(Request::FollowWithLeases(known, leases)) => {
+            return watch(replica, Query::Since(known), Some(leases)).await;
+        }
         Some(Request::Excerpt(names)) => return read(&replica, &Query::Excerpt(names)).await,
         Some(Request::Replace { after, users }) => table(&replica).await.map(|present| Patch {
             after,
@@ -46,7 +55,11 @@ pub(super) async fn answer(
 /// and asks the `others`. Returns only if the disk fails, with the reason.
 pub(super) async fn follow(guard: Guard, replica: Replica<Controller>, others: Client) -> String {
     let next = move |known: Option<u128>| {
-        let answer = watch(replica.clone(), known.map_or(Query::Table, Query::Since));
+        let answer = watch(
+            replica.clone(),
+            known.map_or(Query::Table, Query::Since),
+            None,
+        );
         let (replica, others) = (replica.clone(), others.clone());
         async move {
             match answer.await {
@@ -62,11 +75,21 @@ pub(super) async fn follow(guard: Guard, replica: Replica<Controller>, others: C
     guard.follow(next).await
 }
 
-/// The answer to a query, as soon as it is news.
-async fn watch(replica: Replica<Controller>, query: Query) -> Response {
+/// The answer to a query as soon as it is news, or the setting for leases once it is not `leases`.
+async fn watch(replica: Replica<Controller>, query: Query, leases: Option<Leases>) -> Response {
     let changed = async {
         loop {
-            match read(&replica, &query).await {
+            let mut answer = read(&replica, &query).await;
+            if leases.is_some() && answer != Response::Busy {
+                // After a linearizable read, this controller's own state is as new.
+                let reply = timeout(READ, replica.inspect(leases_query())).await.ok();
+                match reply.and_then(|reply| decode::<Leases>(&reply.ok()?)) {
+                    None => answer = Response::Busy,
+                    Some(present) if Some(present) != leases => answer = Response::Leases(present),
+                    Some(_) => {}
+                }
+            }
+            match answer {
                 // Also a change of the leader ends this wait, so a controller notices that it has
                 // been cut off.
                 Response::Unchanged => replica.changed().await,

@@ -7,6 +7,7 @@
 //! | [`follow`] | a replica of a running Redis, and the cut-over |
 //! | [`foreign`] | what a Redis writes for its replicas and into its files |
 //! | [`upgrade`] | raises the feature level |
+//! | [`leases`] | turns leader leases on and off |
 //! | [`survey`], [`diagnosis`] | asks all servers how they are, and judges the answers |
 //! | [`overview`], [`served`], [`table`] | text for people, and JSON |
 
@@ -14,6 +15,7 @@ pub mod backup;
 pub mod diagnosis;
 pub mod follow;
 pub mod foreign;
+pub mod leases;
 mod member;
 pub mod overview;
 pub mod served;

@@ -68,6 +68,7 @@ pub fn autopilot_json(overview: &Overview) -> Value {
         "replace_after_ms": settings.replace_after.as_millis() as u64,
         "grow": settings.grows,
         "keep_spares": settings.keeps,
+        "preferred_zone": overview.preferred_zone,
         "spares": spares.collect::<Vec<_>>(),
         "missing": missing.collect::<Vec<_>>(),
         "waits": waits.collect::<Vec<_>>(),

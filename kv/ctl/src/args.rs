@@ -244,6 +244,9 @@ pub enum Command {
         after_help = "Examples:\n  kvctl transfer 1\n  kvctl transfer 0 --to 2\n  kvctl transfer --balance"
     )]
     Transfer(With<Transfer>),
+    /// Let leaders answer reads without a round trip, if the servers' clocks can be trusted
+    #[command(subcommand)]
+    Leases(LeasesCommand),
     /// Show and change the members of a group, or the controllers
     #[command(subcommand)]
     Member(MemberCommand),
@@ -326,6 +329,9 @@ impl Command {
             Command::Transfer(with) => &with.common,
             Command::Cancel(with) => &with.common,
             Command::Autopilot(command) => command.common(),
+            Command::Leases(
+                LeasesCommand::Status(with) | LeasesCommand::On(with) | LeasesCommand::Off(with),
+            ) => &with.common,
             Command::Drain(with) => &with.common,
             Command::Group(GroupCommand::Add(with)) => &with.common,
             Command::Member(MemberCommand::List(with)) => &with.common,
@@ -379,6 +385,33 @@ impl Command {
             _ => Vec::new(),
         }
     }
+}
+
+/// What leader leases assume, in one sentence.
+pub(crate) fn clock_assumption() -> String {
+    format!(
+        "With leases, a read can be stale unless the monotonic clock of every server runs within {} % \
+         of true time and never jumps, also while its machine is paused; the time of day does not \
+         matter.",
+        raft::replica::MAX_CLOCK_DRIFT_PPM / 10_000
+    )
+}
+
+/// `leases`
+#[derive(Subcommand, Clone, Debug)]
+pub enum LeasesCommand {
+    /// Print whether leader leases are on
+    Status(With<Json>),
+    /// Turn leader leases on, which makes reads depend on the servers' clocks
+    ///
+    /// A leader then answers reads without asking its followers, and a failover takes about 200 ms
+    /// longer.
+    #[command(after_help = clock_assumption())]
+    On(With<Json>),
+    /// Turn them off, and wait until no server can read by a lease
+    ///
+    /// Names the servers that do not confirm that in time, and exits with 4. To repeat it is safe.
+    Off(With<Json>),
 }
 
 /// `upgrade`

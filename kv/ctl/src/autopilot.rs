@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_millis(500);
 pub(crate) const RECENT: u32 = 5;
 
 async fn look(client: &Client, entries: u32) -> Result<Overview, ClientError> {
-    autopilot::overview(client.ctrlers(), entries, client.timeout()).await
+    autopilot::overview_with_zone(client.ctrlers(), entries, client.timeout()).await
 }
 
 async fn give(client: &Client, order: Order) -> Result<(), Failure> {
@@ -61,8 +61,12 @@ pub(super) async fn run(
         AutopilotCommand::On(with) => (tune(Mode::On, &with.own), with.own.json.json),
         AutopilotCommand::Dry(with) => (tune(Mode::Dry, &with.own), with.own.json.json),
         AutopilotCommand::Off(with) => (Order::Tune(Tuning::default()), with.own.json),
+        AutopilotCommand::Prefer(with) => {
+            (Order::PreferZone(with.own.zone.clone()), with.own.json.json)
+        }
         AutopilotCommand::Confirm(with) => (Order::Confirm, with.own.json),
     };
+    let names_zone = matches!(order, Order::PreferZone(Some(_)));
     give(client, order).await?;
     // The order is carried out, whatever becomes of this.
     match (look(client, 0).await, json) {
@@ -72,6 +76,9 @@ pub(super) async fn run(
             text::orders(&overview)
                 .iter()
                 .for_each(|line| io.note(line));
+            if names_zone && overview.settings.mode == Mode::On {
+                io.note(text::LEADERS_PACE);
+            }
         }
         (Err(error), _) => io.note(format_args!("done; the result cannot be read: {error}")),
     }

@@ -19,6 +19,7 @@ mod follow;
 pub mod groups;
 pub mod histogram;
 mod import;
+mod leases;
 mod leave;
 mod lifetime;
 mod lines;
@@ -267,6 +268,7 @@ async fn dispatch(
         Command::Group(args::autopilot::GroupCommand::Add(with)) => {
             autopilot::add_groups(&client, &with.own, io).await
         }
+        Command::Leases(command) => leases::run(&client, common.deadline(), command, io).await,
         Command::Member(command) => members::run(&client, common.deadline(), command, io).await,
         Command::User(command) => {
             users::run(client.ctrlers(), common.deadline(), command, io).await

@@ -61,6 +61,7 @@ mod released_copies;
 mod released_data;
 mod replaced;
 mod scripts;
+mod settings;
 mod signals;
 #[cfg(target_os = "linux")]
 mod start;

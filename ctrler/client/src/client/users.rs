@@ -2,6 +2,7 @@
 
 use super::Client;
 use crate::error::ClientError;
+use crate::leases::Leases;
 use crate::users::Users;
 use crate::users::patch::{News, Patch};
 use crate::users::wire::{Request, Response};
@@ -10,6 +11,14 @@ use world::clock::{Instant, now};
 
 fn left(until: Instant) -> Duration {
     until.saturating_duration_since(now())
+}
+
+fn news(response: Response) -> Option<News> {
+    match response {
+        Response::Users(users) => Some(News::Table(users)),
+        Response::Patch(patch) => Some(News::Patch(patch)),
+        _ => None,
+    }
 }
 
 impl Client {
@@ -27,10 +36,22 @@ impl Client {
         deadline: Duration,
     ) -> Result<Option<News>, ClientError> {
         let request = known.map_or(Request::Watch(None), Request::Follow);
+        Ok(news(self.conn.users(&request, deadline).await?))
+    }
+
+    /// The same from level 6 on, also as soon as the setting for leases is not `leases`. Returns
+    /// the present setting too.
+    #[doc(hidden)]
+    pub async fn follow_users_and_leases(
+        &self,
+        known: u128,
+        leases: Leases,
+        deadline: Duration,
+    ) -> Result<(Option<News>, Leases), ClientError> {
+        let request = Request::FollowWithLeases(known, leases);
         Ok(match self.conn.users(&request, deadline).await? {
-            Response::Users(users) => Some(News::Table(users)),
-            Response::Patch(patch) => Some(News::Patch(patch)),
-            _ => None,
+            Response::Leases(changed) => (None, changed),
+            other => (news(other), leases),
         })
     }
 

@@ -81,7 +81,9 @@ impl ControllerConn {
     ) -> Result<users::Response, ClientError> {
         use users::{Request, Response};
         let (attempt, changes) = match request {
-            Request::Watch(Some(_)) | Request::Follow(_) => (users::HOLD + ATTEMPT, false),
+            Request::Watch(Some(_)) | Request::Follow(_) | Request::FollowWithLeases(..) => {
+                (users::HOLD + ATTEMPT, false)
+            }
             Request::Watch(None) | Request::Excerpt(_) => (ATTEMPT, false),
             Request::Replace { .. } | Request::Change(_) => (ATTEMPT, true),
         };

@@ -3,6 +3,7 @@
 
 use super::Users;
 use super::patch::Patch;
+use crate::leases::Leases;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub enum Request {
     Excerpt(Vec<String>),
     /// Like Replace, with the users that differ.
     Change(Patch),
+    /// Like Follow, and also answered as soon as the setting for leases is not this one. Level 6.
+    FollowWithLeases(u128, Leases),
 }
 
 /// The answer to a [`Request`].
@@ -58,6 +61,8 @@ pub enum Response {
     Unknown,
     /// To Follow: what has changed.
     Patch(Patch),
+    /// To FollowWithLeases: the setting, read linearizably. The users may have changed too.
+    Leases(Leases),
 }
 
 impl Request {
@@ -95,7 +100,16 @@ mod tests {
             change: 8,
             by_name: [("u".to_owned(), None)].into(),
         };
-        let messages: [(Bytes, &[u8]); 4] = [
+        let leases = Leases {
+            version: 9,
+            is_on: true,
+        };
+        let messages: [(Bytes, &[u8]); 6] = [
+            (
+                Request::FollowWithLeases(7, leases).to_bytes(),
+                b"\0\x05\x07\x09\x01",
+            ),
+            (Response::Leases(leases).to_bytes(), b"\0\x09\x09\x01"),
             (Request::Follow(7).to_bytes(), b"\0\x02\x07"),
             (
                 Request::Excerpt(vec!["u".into()]).to_bytes(),

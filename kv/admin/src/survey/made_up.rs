@@ -42,6 +42,7 @@ pub fn healthy(groups: u64, shards: u32) -> Survey {
         moves: Vec::new(),
         moves_still: Duration::ZERO,
         autopilot: None,
+        leases: Some(false),
     }
 }
 

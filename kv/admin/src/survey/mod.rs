@@ -48,6 +48,8 @@ pub struct Survey {
     pub moves_still: Duration,
     /// What the autopilot does. `None`: the controllers do not say.
     pub autopilot: Option<Overview>,
+    /// Whether leader leases are on. `None`: the controllers do not say.
+    pub leases: Option<bool>,
 }
 
 /// A replica group; 0 is that of the controllers.

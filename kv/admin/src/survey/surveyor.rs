@@ -3,6 +3,7 @@
 use super::ask::{self, Heard, Questions};
 use super::moves::{self, Phase};
 use super::{Group, Server, Survey, Timeline};
+use ctrler::leases::{self, Leases};
 use ctrler_client::Client;
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use futures_util::future::join_all;
@@ -112,10 +113,18 @@ impl Surveyor {
             Some(glance) => (glance.decisions, self.patience(), Semaphore::MAX_PERMITS),
             None => (DECISIONS, deadline, MAX_ASKED),
         };
-        let (read, level, autopilot, is_supervised) = tokio::join!(
+        let level_and_leases = async {
+            let level = ctrlers.level(deadline).await.ok().flatten();
+            let leases = match level {
+                Some(leases::LEVEL..) => leases::get(&ctrlers, patience).await.ok(),
+                lower => lower.map(|_| Leases::default()),
+            };
+            (level, leases.map(|it| it.is_on))
+        };
+        let (read, (level, leases), autopilot, is_supervised) = tokio::join!(
             self.read_controllers(),
-            ctrlers.level(deadline),
-            ctrler::autopilot::overview(&ctrlers, decisions, patience),
+            level_and_leases,
+            ctrler::autopilot::overview_with_zone(&ctrlers, decisions, patience),
             ctrler::autopilot::is_supervised(&ctrlers, patience)
         );
         let autopilot = autopilot.map(|overview| ctrler::autopilot::Overview {
@@ -149,10 +158,11 @@ impl Surveyor {
             config: self.config.clone(),
             config_error: read.err(),
             records: self.records.clone(),
-            level: level.ok().flatten(),
+            level,
             groups,
             moves,
             autopilot: autopilot.ok(),
+            leases,
             moves_still: now().saturating_duration_since(self.progress.1),
         }
     }

@@ -22,6 +22,14 @@ pub enum AutopilotCommand {
     Dry(With<Tune>),
     /// Stop it; copies and moves that have begun finish
     Off(With<Json>),
+    /// Let it keep the leaders of all groups in one zone, while their members there are healthy
+    ///
+    /// Clients in that zone then wait for fewer round trips between zones. While the zone is down,
+    /// members in other zones lead.
+    #[command(
+        after_help = "Examples:\n  kvctl autopilot prefer eu-west-1a\n  kvctl autopilot prefer --undo"
+    )]
+    Prefer(With<Prefer>),
     /// Print its decisions with their reasons, the newest last
     Log(With<Log>),
     /// Say that servers and clients have been given the present addresses of the controllers
@@ -65,6 +73,20 @@ fn parse_kept(text: &str) -> Result<Kept, String> {
         "all" => Ok(Kept(None)),
         _ => (text.parse().map(Some).map(Kept)).map_err(|_| "expected a number, or all".into()),
     }
+}
+
+/// `autopilot prefer`
+#[derive(Args, Clone, Debug)]
+pub struct Prefer {
+    /// What the servers there have as --zone
+    #[arg(required_unless_present = "undo")]
+    pub zone: Option<String>,
+    /// Prefer no zone, and spread the leaders over all machines
+    #[arg(long, conflicts_with = "zone")]
+    pub undo: bool,
+    /// The output format.
+    #[command(flatten)]
+    pub json: Json,
 }
 
 /// `autopilot log`
@@ -134,6 +156,7 @@ impl AutopilotCommand {
         match self {
             Self::Status(with) | Self::Off(with) | Self::Confirm(with) => &with.common,
             Self::On(with) | Self::Dry(with) => &with.common,
+            Self::Prefer(with) => &with.common,
             Self::Log(with) => &with.common,
         }
     }

@@ -11,6 +11,9 @@ use kv_admin::diagnosis::time;
 pub(crate) const PACE: &str = "the autopilot moves shards, a few at a time, once all members of \
                                both groups have been healthy for a minute";
 
+/// When the leaders move into the preferred zone.
+pub(super) const LEADERS_PACE: &str = "one leader moves every 10 s, once its group's member in that zone has been healthy for a minute";
+
 /// A text of a server, which a terminal must not obey.
 fn plain(text: &str) -> String {
     shown_bytes(text.as_bytes())
@@ -34,6 +37,9 @@ pub(super) fn headline(overview: &Overview) -> String {
         }
         if settings.grows {
             line += "; grows at 70 % of the quotas";
+        }
+        if let Some(zone) = &overview.preferred_zone {
+            line += &format!("; keeps leaders in the zone {}", plain(zone));
         }
     }
     line
@@ -66,9 +72,17 @@ pub(super) fn doings(overview: &Overview, is_meant: impl Fn(GroupId) -> bool) ->
     copies.chain(waits).collect()
 }
 
-/// The drains and the new groups that were asked for.
+/// The drains and the new groups that were asked for, and a preferred zone that has no effect.
 pub(super) fn orders(overview: &Overview) -> Vec<String> {
     let mut lines = Vec::new();
+    if let Some(zone) = &overview.preferred_zone
+        && overview.settings.mode != Mode::On
+    {
+        lines.push(format!(
+            "leaders prefer the zone {}, but none moves until `kvctl autopilot on`",
+            plain(zone)
+        ));
+    }
     for drain in &overview.drains {
         let end = drain
             .ends_in

@@ -49,6 +49,7 @@ pub(super) fn to_json(picture: &Picture) -> Value {
             .map(|(why, shards)| json!({ "why": why, "shards": shards }))
             .collect::<Vec<_>>(),
         "level": survey.level,
+        "leases": survey.leases,
         "archive": survey.archive().map(|archive| json!({
             "newest_ms": archive.newest,
             "age_ms": archive.newest.map(|newest| survey.age(newest).as_millis() as u64),

@@ -34,6 +34,9 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
             Some(None) => writeln!(io.out, "archived: the first cut is not complete")?,
             None => {}
         }
+        if survey.leases == Some(true) {
+            writeln!(io.out, "leases are on: reads depend on the servers' clocks")?;
+        }
         let nobody: Vec<u32> = query::owned(config, None).collect();
         if !nobody.is_empty() {
             print_note(&format!("shards without an owner: {}", ranges(nobody)), io)?;
@@ -50,7 +53,9 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
         print_group(group, picture, io)?;
     }
     print_indexes(&picture.indexes, io)?;
-    let is_used = |of: &&Overview| of.settings.mode != Mode::Off || !of.spares.is_empty();
+    let is_used = |of: &&Overview| {
+        of.settings.mode != Mode::Off || !of.spares.is_empty() || of.preferred_zone.is_some()
+    };
     if let Some(overview) = survey.autopilot.as_ref().filter(is_used) {
         writeln!(io.out)?;
         autopilot::text::print(overview, io)?;

@@ -24,13 +24,13 @@ use crate::redis::{LightRunner, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
 use ctrler::access::Guard;
 use ctrler::finding;
+use ctrler::leases::follow_with_users;
 use ctrler::report::Reporter;
 use ctrler::server::Watch;
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
 use ctrler_client::finder::Finder;
 use ctrler_client::level::LOWEST_SERVED;
-use ctrler_client::users::wire::HOLD;
 use forwarder::Forwarder;
 use futures_util::future::join;
 use guarded::Guarded;
@@ -295,7 +295,7 @@ impl Member {
         let mut sizing = Box::pin(mover.follow_disks());
         let mut cancelling = Box::pin(mover.follow_cancels());
         let mut counting = Box::pin(count_uses(self.shared.clone()));
-        let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
+        let mut guarding = Box::pin(self.follow_users_and_leases(&ctrlers, &level));
         let mut has_secret = false;
         let mut fetching = Box::pin(ctrler::access::secret::follow(&ctrlers, &self.disk));
         let mut finding = Box::pin(finding::as_member(finder.clone(), replica, flags));
@@ -357,6 +357,14 @@ impl Member {
                 never = &mut sampling => match never {},
             }
         }
+    }
+
+    /// Keeps the users and the setting for leases up to date. Returns only if the disk fails, with
+    /// the reason.
+    async fn follow_users_and_leases(&self, ctrlers: &Client, level: &ClusterLevel) -> String {
+        let reporter = &*self.reporter;
+        let poll = move |known| follow_with_users(ctrlers, known, reporter, move || level.get());
+        self.guard.clone().follow(poll).await
     }
 
     /// The controllers when they last answered, then those of the flags.
@@ -468,12 +476,6 @@ async fn count_uses(shared: Arc<MemberShared>) {
         began = world::clock::now();
         world::clock::sleep(kv_machine::heat::PERIOD).await;
     }
-}
-
-/// Keeps the users up to date. Returns only if the disk fails, with the reason.
-async fn follow_users(guard: Guard, ctrlers: Client) -> String {
-    let watch = |known| ctrlers.follow_users(known, 2 * HOLD);
-    guard.follow(watch).await
 }
 
 /// Compares the cluster id on this server's disk with that of the controllers, when they answer.
