@@ -209,3 +209,18 @@ fn about_one_plan_in_a_hundred_has_a_flood() {
     println!("Floods: {seeds:?}");
     assert!((8..=40).contains(&seeds.len()), "{seeds:?}");
 }
+
+#[test]
+fn about_one_plan_in_five_has_leases_and_its_clocks_keep_their_assumption() {
+    use sim_tests::campaign::fault::Fault;
+    let plans = Vec::from_iter((0..1000).map(draw::plan).filter(Plan::has_leases));
+    assert!((140..=260).contains(&plans.len()), "{}", plans.len());
+    for event in plans.iter().flat_map(|plan| &plan.events) {
+        let is_within = match event.fault {
+            Fault::ClockRate { ppm, .. } => ppm.abs() <= raft::replica::MAX_CLOCK_DRIFT_PPM,
+            Fault::ClockJump { .. } => false,
+            _ => true,
+        };
+        assert!(is_within, "{event}");
+    }
+}

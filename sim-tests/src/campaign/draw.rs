@@ -11,9 +11,9 @@
 //! The other seeds draw a *focused* plan (`focus`): a small cluster, and one kind of trouble many
 //! times over.
 //!
-//! Then any plan may get backups, a crowd, soloists, fault sites, lower thresholds, a flood, and
-//! faults at coverage marks (`aimed`). Each stage draws from a generator of its own, so that a
-//! change to it leaves the others as they are.
+//! Then any plan may get backups, a crowd, soloists, fault sites, lower thresholds, a flood, faults
+//! at coverage marks (`aimed`), and leases or a preferred zone (`settings`). Each stage draws from
+//! a generator of its own, so that a change to it leaves the others as they are.
 //!
 //! Seeds 14, 36, 58, … draw a *supervised* plan instead (`supervised`), which has no such stages.
 
@@ -26,6 +26,7 @@ mod focus;
 mod operators;
 mod options;
 mod sequences;
+mod settings;
 mod steer;
 mod supervised;
 mod templates;
@@ -82,7 +83,7 @@ pub fn plan(seed: u64) -> Plan {
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
     type Stage = fn(&mut Drawing);
-    let stages: [(u64, Stage); 11] = [
+    let stages: [(u64, Stage); 13] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
         (0x434c_4945, Drawing::long_pipelines),
@@ -94,6 +95,8 @@ pub fn plan(seed: u64) -> Plan {
         (0x4149_4d45, Drawing::aimed),
         (0x4f52_4445, Drawing::orders),
         (0x4649_5253, Drawing::first_release),
+        (0x4c45_4153, Drawing::leases),
+        (0x5a4f_4e45, Drawing::preferred_zone),
     ];
     for (salt, stage) in stages.into_iter().filter(|_| !is_supervised) {
         drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);

@@ -227,6 +227,8 @@ pub enum Fault {
     Order(Order),
     /// The next spare that the autopilot gives to a group goes down for `down_ms`.
     NextSpareFails { down_ms: u64 },
+    /// An operator turns leader leases on or off.
+    Leases { on: bool },
 
     // Upgrades, in a cluster that begins with the previous release.
     /// A server goes down, and comes back with this build when the event ends.
@@ -347,7 +349,7 @@ impl Fault {
             | DiskStall { .. }
             | DiskHang { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
-            Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
+            Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } | Leases { .. } => "members",
             RemoveLearner { .. } | Order(_) | NextSpareFails { .. } | Succeed { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
             Backups { .. } | Archive { .. } => "backup",
@@ -415,6 +417,7 @@ impl Fault {
             | Lag { .. }
             | Latency { .. }
             | Finish
+            | Leases { .. }
             | Backups { .. }
             | Archive { .. }
             | AtMark { .. }

@@ -69,6 +69,8 @@ pub struct Options {
     pub skew_ms: u64,
     /// The log time of the first group is this much ahead of the others' (ms).
     pub head_start_ms: u64,
+    /// Leader leases are on when the load begins.
+    pub leases: bool,
     /// The `--redis-timeout` of the servers (ms); 0: the usual one.
     pub timeout_ms: u64,
     /// Clients that use every feature at once.
@@ -254,6 +256,7 @@ impl Default for Options {
             right_clocks: false,
             skew_ms: 0,
             head_start_ms: 0,
+            leases: false,
             timeout_ms: 0,
             crowd: Crowd::default(),
             thresholds: BTreeMap::new(),
@@ -343,6 +346,12 @@ impl Plan {
     /// Whether a clock runs fast or slow, or jumps.
     pub fn has_clock_faults(&self) -> bool {
         self.events.iter().any(|e| e.fault.family() == "clock")
+    }
+
+    /// Whether leader leases may be on at some time.
+    pub fn has_leases(&self) -> bool {
+        let turns_on = |event: &Event| event.fault == Fault::Leases { on: true };
+        self.options.leases || self.events.iter().any(turns_on)
     }
 
     /// The sum of all jumps of clocks (ms).

@@ -169,6 +169,8 @@ pub enum Order {
     Drain(String, Option<u64>),
     /// Asks for a group.
     AddGroup,
+    /// The zone that the leaders prefer, if any.
+    PreferZone(Option<String>),
 }
 
 /// What the autopilot may do.

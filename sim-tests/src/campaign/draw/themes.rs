@@ -61,7 +61,7 @@ pub(super) const THEMES: &[Theme] = &[
         favourites: &[Pipelines],
         likely: &[Transactions, OneServer, Deletes, Bursts],
         kinds: &[Kind::String],
-        thresholds: &[LongReply, FewRuns, RunWrites],
+        thresholds: &[LongReply, FewRuns, RunWrites, LoggedReads],
         ..PLAIN
     },
     Theme {

@@ -231,6 +231,9 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     if options.focus == CROWDED || options.crowd.soloists > 0 || options.first_release {
         cluster.settled().await;
     }
+    if options.leases {
+        cluster.set_leases(true).await;
+    }
     machines
 }
 

@@ -138,6 +138,7 @@ impl Nemesis {
         Some(match running.fault {
             Fault::AtMark { .. } | Fault::Barrage(_) | Fault::Backups { .. } => return None,
             Fault::Lag { .. } | Fault::Order(_) | Fault::Archive { .. } => return None,
+            Fault::Leases { .. } => return None,
             Fault::Messages { .. } | Fault::Latency { .. } => {
                 Trouble::new(&self.machines.all(), AFTER_SILENCE)
             }

@@ -84,6 +84,9 @@ fn missing(judge: &Judge<'_>, overview: &Overview, survey: &Survey) -> Vec<Strin
     if !overview.copies.is_empty() || !survey.moves.is_empty() {
         missing.push("members or shards are on their way".into());
     }
+    for group in judge.led_elsewhere(survey) {
+        missing.push(format!("group {group} could be led in the preferred zone"));
+    }
     let needed = match overview.forming {
         Some(group) => (!judge.is_resting(group)).then_some(1),
         None => (overview.wanted_groups > 0).then_some(3),

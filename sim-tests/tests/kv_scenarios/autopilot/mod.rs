@@ -6,6 +6,7 @@ mod quiet;
 mod repair;
 mod sick;
 mod size;
+mod zones;
 
 use ctrler::autopilot::Mode;
 use kv_admin::survey::{Group, Survey};

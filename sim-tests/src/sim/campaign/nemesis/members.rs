@@ -5,7 +5,7 @@ use crate::campaign::fault::{Down, Fault, Mode, Order};
 use crate::campaign::plan::SPARES;
 use crate::sim::campaign::succession;
 use crate::sim::nodes::Key;
-use ctrler::autopilot;
+use ctrler::{autopilot, leases};
 use ctrler_client::config::GroupId;
 use raft_api::MemberChange;
 use std::time::Duration;
@@ -31,6 +31,7 @@ fn as_given(order: &Order) -> autopilot::Order {
         }),
         Order::Drain(machine, for_ms) => autopilot::Order::Drain(machine.clone(), for_ms.map(ms)),
         Order::AddGroup => autopilot::Order::AddGroups(1),
+        Order::PreferZone(zone) => autopilot::Order::PreferZone(zone.clone()),
     }
 }
 
@@ -61,6 +62,11 @@ impl Nemesis {
                 let controller = self.machines.cluster.controller();
                 let given = autopilot::order(&controller, as_given(order), ORDER).await;
                 self.works(running, given.is_ok());
+            }
+            Fault::Leases { on } => {
+                let controller = self.machines.cluster.controller();
+                let set = leases::set(&controller, *on, ORDER).await;
+                self.works(running, set.is_ok());
             }
             Fault::NextSpareFails { down_ms } => {
                 if let Ok(key) = timeout(running.long, self.next_spare()).await {

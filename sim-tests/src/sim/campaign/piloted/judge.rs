@@ -3,6 +3,8 @@
 //! It knows when a machine was down, and when one may not have been heard, but not what each survey
 //! saw. So it objects only to what no survey can have justified.
 
+mod leaders;
+
 use super::witness::{Place, Span, Witness};
 use crate::campaign::fault::Fault;
 use crate::campaign::plan::{Options, SPARES};
@@ -58,6 +60,7 @@ struct Story {
     new_controllers: u32,
     wanted_groups: u32,
     transferred: Option<i64>,
+    preferred_zone: Option<String>,
     moved: BTreeSet<u32>,
 }
 
@@ -165,18 +168,7 @@ impl<'a> Judge<'a> {
                     "it is not complete",
                 )
             }
-            ("transfer", &[to]) => {
-                let last = self.story.transferred.replace(at);
-                let is_soon = last.is_some_and(|last| at - last < 10_000 - 2 * SURVEY);
-                demand(
-                    !is_soon || self.is_blind(at - 20_000, at),
-                    "too soon after the last",
-                )?;
-                demand(
-                    entry.reason == "drained" || self.may_be_steady(at, to),
-                    "it is not steady",
-                )
-            }
+            ("transfer", &[to]) => self.transfer(at, to, &entry.reason),
             ("place", _) => self.place(at, group, &entry.text),
             _ => Err("no run has a reason for that".into()),
         }
@@ -198,6 +190,8 @@ impl<'a> Judge<'a> {
                 let end = after(at, time).filter(|_| next == "for");
                 story.drains.insert(machine.into(), end);
             }
+            ["prefer", "the", "zone", zone, ..] => story.preferred_zone = Some(zone.into()),
+            ["prefer", "no", "zone", ..] => story.preferred_zone = None,
             ["add", "a", "group", ..] => story.wanted_groups += 1,
             _ => {}
         }
