@@ -83,7 +83,7 @@ pub fn plan(seed: u64) -> Plan {
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
     type Stage = fn(&mut Drawing);
-    let stages: [(u64, Stage); 13] = [
+    let stages: [(u64, Stage); 14] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
         (0x434c_4945, Drawing::long_pipelines),
@@ -96,6 +96,7 @@ pub fn plan(seed: u64) -> Plan {
         (0x4f52_4445, Drawing::orders),
         (0x4649_5253, Drawing::first_release),
         (0x4c45_4153, Drawing::leases),
+        (0x4e45_4152, Drawing::zones),
         (0x5a4f_4e45, Drawing::preferred_zone),
     ];
     for (salt, stage) in stages.into_iter().filter(|_| !is_supervised) {

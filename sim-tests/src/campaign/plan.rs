@@ -69,6 +69,8 @@ pub struct Options {
     pub skew_ms: u64,
     /// The log time of the first group is this much ahead of the others' (ms).
     pub head_start_ms: u64,
+    /// Node n of each group names zone n, as with spares. So proxy ports read at followers.
+    pub zones: bool,
     /// Leader leases are on when the load begins.
     pub leases: bool,
     /// The `--redis-timeout` of the servers (ms); 0: the usual one.
@@ -256,6 +258,7 @@ impl Default for Options {
             right_clocks: false,
             skew_ms: 0,
             head_start_ms: 0,
+            zones: false,
             leases: false,
             timeout_ms: 0,
             crowd: Crowd::default(),

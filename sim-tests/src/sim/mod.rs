@@ -31,6 +31,7 @@ mod reads;
 pub mod recorder;
 pub mod redis;
 mod sessions;
+mod settings;
 mod sickness;
 pub mod trace;
 pub mod upgrades;

@@ -11,7 +11,6 @@
 use super::Cluster;
 use super::cleanup::Cleanup;
 use super::compute::Options;
-use super::lock_queue::WaitPolicy;
 use crate::failure::Failure;
 use crate::pops;
 use crate::write_handle::{OnWithdrawal, WriteTime};
@@ -179,34 +178,6 @@ impl Cluster {
             let claims = claims(&ops, self.shards().await?);
             let run = Arc::new(move |workspace: &mut Workspace<'static>| workspace.run(&ops));
             self.transact(claims, run, Options::default()).await
-        })
-    }
-
-    /// Executes valid writes in their order, as one transaction that waits for no lock, and returns
-    /// the outcomes of each. `None` means that one of them has failed, and none has had an effect.
-    pub(crate) fn write_together<'a>(
-        &'a self,
-        writes: &'a [AtomicWrite],
-    ) -> Boxed<'a, Result<Option<Vec<Vec<Outcome>>>, Failure>> {
-        Box::pin(async move {
-            let ops = writes.iter().flat_map(|write| &write.0);
-            let (claims, writes) = (claims(ops, self.shards().await?), writes.to_vec());
-            let has_pops = writes
-                .iter()
-                .any(|write| pops::followed(&write.0).is_some());
-            let computed = has_pops.then(pops::ComputedPops::default);
-            let cluster = self.with_pops(computed.clone());
-            let run = Arc::new(move |workspace: &mut Workspace<'static>| {
-                let outcomes = workspace.run_each(&writes);
-                let each = writes.iter().map(|write| pops::followed(&write.0));
-                pops::compute(computed.as_ref(), each.zip(outcomes.iter().flatten()));
-                outcomes
-            });
-            let options = Options {
-                wait_policy: WaitPolicy::Never,
-                ..Options::default()
-            };
-            cluster.transact(claims, run, options).await
         })
     }
 }

@@ -4,13 +4,14 @@
 //! It is never admitted and has no shards, so they forward every command. No other server hears of
 //! that member: it sends no hello of its own, and the native port answers only as a spare.
 
-use super::{Member, ServerOptions, follow_users, limits_of, listening};
+use super::{Member, ServerOptions, limits_of, listening};
 use crate::redis::{RedisPorts, Stop};
 use ctrler::autopilot::spare::Spare;
 use ctrler::finding;
 use ctrler::server::Watch;
 use ctrler_client::Client;
 use ctrler_client::finder::Finder;
+use ctrler_client::users::wire::HOLD;
 use kv_engine::ClusterLevel;
 use kv_machine::KvMachine;
 use kv_redis::level::NEWEST;
@@ -129,7 +130,8 @@ impl Member {
         let guarding = async {
             // A spare has no group from which its first command could take the level.
             level.until_known().await;
-            follow_users(self.guard.clone(), ctrlers).await
+            let poll = |known| ctrlers.follow_users(known, 2 * HOLD);
+            self.guard.clone().follow(poll).await
         };
         tokio::select! {
             biased;

@@ -40,7 +40,6 @@ use super::{ABSENT, Claim, KeyState, Part, Parts, ReadVersion, RemainingTtl, Sha
 use crate::capacity::Capacity;
 use crate::execute;
 use crate::op::{MAX_FOUND_BYTES, Op, Outcome, check_key};
-use crate::step::AtomicWrite;
 use crate::txn_batch::Receipt;
 use blocks::Blocks;
 use bytes::Bytes;
@@ -419,23 +418,6 @@ impl Workspace<'_> {
                 let Ok(_) = execute::all(self, std::slice::from_ref(op));
             }
         }
-    }
-
-    /// Executes independent writes that share one transaction, and returns the outcomes of each.
-    /// Returns `None` if one has failed, in which case none has an effect.
-    pub fn run_each(&mut self, writes: &[AtomicWrite]) -> Option<Vec<Vec<Outcome>>> {
-        let run = |AtomicWrite(ops): &AtomicWrite| {
-            self.adds |= ops.iter().any(Op::adds);
-            let Ok(outcomes) = execute::all(self, ops);
-            self.end_write(ops.iter().flat_map(Op::key_list)).ok()?;
-            (!outcomes.iter().any(Outcome::fails)).then_some(outcomes)
-        };
-        let all_outcomes: Option<_> = writes.iter().map(run).collect();
-        if all_outcomes.is_none() {
-            self.find_missing_pages(writes.iter().flat_map(|write| &write.0));
-            self.discard();
-        }
-        all_outcomes
     }
 
     /// Returns a key for a command to use. Adds it if it is unknown, and saves it in the undo log

@@ -34,6 +34,8 @@ pub fn unix_ms() -> i64 {
 use sim::ahead_ms;
 #[cfg(madsim)]
 pub use sim::suspended;
+#[cfg(madsim)]
+pub(crate) use sim::true_now;
 
 /// For how long the machine was suspended since the first call. [`now`] stands still meanwhile.
 #[cfg(not(madsim))]

@@ -18,7 +18,7 @@ type True = std::time::Instant;
     clippy::disallowed_methods,
     reason = "intercepted: this is the simulation's clock"
 )]
-fn true_now() -> True {
+pub(crate) fn true_now() -> True {
     True::now()
 }
 

@@ -8,6 +8,7 @@
 //! madsim has one latency for all links. A test can give some of them a [`Path`] in addition, with a
 //! delay and a rate. The reader then gets no byte before it has arrived.
 
+use crate::clock::true_now;
 use crate::sync::lock;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -87,7 +88,7 @@ impl Direction {
             }
             return;
         };
-        let (now, size) = (Instant::now(), rate.map_or(bytes.max(1), |_| SEGMENT));
+        let (now, size) = (true_now(), rate.map_or(bytes.max(1), |_| SEGMENT));
         for piece in (0..bytes).step_by(size).map(|at| size.min(bytes - at)) {
             let seconds = rate.map_or(0.0, |rate| piece as f64 / rate as f64);
             let begins = self.busy_until.map_or(now, |until| until.max(now));
@@ -98,7 +99,7 @@ impl Direction {
 
     /// The bytes that may be read now, or else when the next ones arrive.
     fn readable(&mut self) -> Result<usize, Instant> {
-        let has_arrived = |(at, _): &mut (Instant, usize)| *at <= Instant::now();
+        let has_arrived = |(at, _): &mut (Instant, usize)| *at <= true_now();
         while self.in_transit.pop_front_if(has_arrived).is_some() {}
         let Some(&(next, _)) = self.in_transit.front() else {
             return Ok(usize::MAX);

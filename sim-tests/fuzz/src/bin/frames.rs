@@ -8,6 +8,7 @@ use fuzz::{Keys, SEPARATOR, mix, pieces, request};
 use kv_client::api::{self, Op, Request, check_read, check_write};
 use kv_machine::wire::backups;
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveRequest};
+use kv_wire::near;
 use kv_wire::step::{AtomicWrite, Step};
 use raft::protocol::{Body, Entry, Membership, Message};
 use raft::replica;
@@ -70,6 +71,7 @@ fn decodes(Frame { head, body }: &Frame) -> bool {
             stable(body).is_some_and(is_allowed) | stable::<ctrler_api::Request>(body).is_some()
         }
         api::GROUP_CHANNEL => stable::<MoveCall>(body).is_some(),
+        near::CHANNEL => stable::<near::NearRequest>(body).is_some(),
         level::CHANNEL => level::Request::from_bytes(body).is_some(),
         users::wire::CHANNEL => match users::wire::Request::from_bytes(body) {
             Some(users::wire::Request::Replace { users, .. }) => users.check().is_ok(),

@@ -1,4 +1,4 @@
-//! The settings for clusters across zones: leader leases, and a preferred zone.
+//! The settings for clusters across zones: the servers' zones, leader leases, and a preferred zone.
 
 use super::Drawing;
 use crate::campaign::fault::{Fault, Mode, Order};
@@ -10,6 +10,11 @@ const MAX_CLOCK_DRIFT_PPM: i64 = 100_000;
 const LEASE_DELAY_MS: u64 = 200;
 
 impl Drawing {
+    /// Gives the servers zones, so that they read at followers and overlap their requests.
+    pub(super) fn zones(&mut self) {
+        self.options.zones = self.draw.percent(50);
+    }
+
     /// Turns leases on from the start, or on and off among the faults. They assume that no clock
     /// jumps or drifts too far, so a plan with a jump gets none, and the others drift less.
     pub(super) fn leases(&mut self) {
@@ -40,8 +45,8 @@ impl Drawing {
         }
     }
 
-    /// Lets the leaders prefer a zone, and later perhaps another one or none. Only the servers of a
-    /// plan with spares have zones.
+    /// Lets the leaders prefer a zone, and later perhaps another one or none. Only a plan with
+    /// spares has an autopilot.
     pub(super) fn preferred_zone(&mut self) {
         let starts = |event: &Event| {
             matches!(

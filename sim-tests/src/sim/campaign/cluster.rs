@@ -91,6 +91,8 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
     if !options.spares.is_empty() {
         let (zone, machine) = options.location(replica.group.min(1), replica.node);
         (replica.zone, replica.machine) = (zone, Some(machine));
+    } else if options.zones {
+        replica.zone = options.location(1, replica.node).0;
     }
     // The first controllers decide the level of the cluster.
     if options.previous_release && replica.group == 0 {

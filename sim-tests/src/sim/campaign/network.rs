@@ -46,12 +46,19 @@ pub struct Lag {
     pub lost_ppm: u64,
 }
 
+fn is_about_keys(passing: &FrameInfo<'_>) -> bool {
+    let is_near_read = passing.channel == kv_wire::near::CHANNEL
+        && passing.from.group != Some(0)
+        && passing.to.group != Some(0);
+    is_near_read || passing.channel == kv_client::api::CHANNEL
+}
+
 impl Lag {
     fn judge(self, passing: &FrameInfo<'_>) -> Option<Verdict> {
         let draw = |(ppm, most): (u64, Duration)| {
             (unit() * 1e6 < ppm as f64).then(|| most.mul_f64(unit()))
         };
-        (passing.channel == kv_client::api::CHANNEL).then_some(())?;
+        is_about_keys(passing).then_some(())?;
         draw(self.late)
             .map(Verdict::Delay)
             .or_else(|| draw((self.lost_ppm, Duration::ZERO)).map(|_| Verdict::Drop))
@@ -229,7 +236,7 @@ impl State {
 
     /// A server's own client does not say who it is, but frames are judged on their sender's node.
     fn take_next(&mut self, passing: &FrameInfo<'_>) -> Option<Verdict> {
-        if self.next.is_empty() || passing.channel != kv_client::api::CHANNEL {
+        if self.next.is_empty() || !is_about_keys(passing) {
             return None;
         }
         let frame = (self.nodes.as_ref()?.current()?, passing.kind);

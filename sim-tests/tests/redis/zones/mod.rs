@@ -1,7 +1,14 @@
 //! A cluster in three zones: the round trips, entries and bytes that commands cost there.
 
 mod deltas;
+mod followers;
+mod links;
+mod pipelines;
+mod readers;
+mod scripts;
+mod settings;
 mod table;
+mod watch;
 
 use super::*;
 use sim_tests::sim::zones::Zones;

@@ -194,7 +194,7 @@ async fn a_watch_of_more_keys_than_a_transaction_can_have_fails_its_exec() {
 /// The fields of the only consumer of the group `g`.
 async fn only_consumer(redis: &mut Connection, stream: &str) -> Vec<Reply> {
     match ask(redis, &format!("xinfo consumers {stream} g")).await {
-        Reply::Array(all) if let [Reply::Array(fields)] = &all[..] => fields.clone(),
+        Reply::Array(ref all) if let [Reply::Array(fields)] = &all[..] => fields.clone(),
         other => panic!("{other:?}"),
     }
 }
