@@ -113,7 +113,7 @@ pub const DRY_RUNS: u32 = 6;
 pub const GUARDED_FOLLOWING: u32 = 6;
 /// Each term begins with the clocks of the members, so deadlines run through an outage.
 pub const LOGGED_CLOCKS: u32 = 6;
-/// `SCRIPT FLUSH` waits for a second on every server, so servers may trust their scripts that long.
+/// Every server lets `SCRIPT FLUSH` wait long, so servers may trust their cached scripts that long.
 pub const LONG_SCRIPT_LEASES: u32 = 6;
 /// A server sends reads to the member of their group that is in its own zone.
 pub const NEAR_READS: u32 = 6;

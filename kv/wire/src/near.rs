@@ -10,7 +10,7 @@ use crate::txn::Call;
 use serde::{Deserialize, Serialize};
 
 /// The channel of a server's port that takes [`NearRequest`]s.
-pub const CHANNEL: u8 = 13;
+pub const CHANNEL: u8 = 14;
 
 /// A request on [`CHANNEL`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

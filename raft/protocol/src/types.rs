@@ -9,8 +9,8 @@ use std::sync::Arc;
 pub type Term = u64;
 /// A position in the log. The first entry has index 1; index 0 precedes it.
 pub type Index = u64;
-/// A reading of a node's monotonic clock, from 0 at the start of its core, in a unit that the driver
-/// chooses. Only leases depend on it.
+/// A reading of a node's monotonic clock, from 0 at the start of its core, in a unit that the
+/// driver chooses. Only leases depend on it.
 pub type Time = u64;
 /// The highest term or index that the core accepts from outside.
 ///

@@ -8,7 +8,8 @@ const MAX_NAME: usize = 253;
 /// Where a server runs. `CTRLER`: the variables are those of a controller.
 #[derive(Args, Clone, Debug, Default)]
 pub struct SiteFlags<const CTRLER: bool> {
-    /// Rack or data centre of this server; the autopilot spreads each group over the zones
+    /// Rack or data centre of this server; the autopilot spreads each group over the zones, and the
+    /// proxy port reads within its own
     #[arg(long, env = if CTRLER { "CTRLER_ZONE" } else { "KV_ZONE" }, value_name = "NAME")]
     #[arg(value_parser = parse_name)]
     zone: Option<String>,

@@ -17,8 +17,8 @@ const NEAR: Duration = Duration::from_micros(10);
 /// Limit for a transfer of leadership.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Member n of each group, and controller n, are in the zone "zone-n". Clients are near all of them.
-/// Cheap to clone.
+/// Member n of each group, and controller n, are in the zone "zone-n". Clients are near all of
+/// them. Cheap to clone.
 #[derive(Clone)]
 pub struct Zones {
     /// Its groups have all joined. Its autopilot is off.

@@ -12,8 +12,9 @@ use kv_redis::popped::{Expiry, PopEvent};
 use kv_wire::api::Op;
 use kv_wire::lock_queue::{NumberedQueueRequest, QueueRequest, QueueStatus, Ticket, WaitCondition};
 use kv_wire::read_only::copier_secret;
-use kv_wire::step::StepReply;
-use kv_wire::txn::{Audience, Call, Notice, Part, TxnId};
+use kv_wire::step::{Share, Step, StepReply};
+use kv_wire::txn::effects::Effects;
+use kv_wire::txn::{Audience, Call, Change, Delta, Notice, Part, TxnId};
 use kv_wire::txn_batch::{EncodedJob, JobsRequest};
 use raft::replica::ClockOffset;
 use raft::session::Seq;
@@ -212,4 +213,34 @@ fn golden_streams_of_rows() {
         stream: 300,
     };
     has(request, "07 09 010200 06 ac02");
+}
+
+/// The change of one byte in the middle of a string.
+fn delta() -> Change {
+    let old = Vec::from_iter(0..200);
+    let new = [&old[..100], &[0xff], &old[101..]].concat();
+    let delta = Delta::of(&Change::Set(new.into(), None), |_| Some(old.clone().into()));
+    delta.expect("it saves much")
+}
+
+/// The effects of a script, with a delta.
+pub(super) fn effects_with_a_delta() -> Command {
+    let part = Part {
+        changes: [("k".into(), delta())].into(),
+        notes: Vec::new(),
+    };
+    let effects = Effects {
+        parts: [(0, Arc::new(part))].into(),
+        ..Effects::default()
+    };
+    Command::Step {
+        shard: 0,
+        seq: None,
+        step: Step::Shared(vec![Share::Effects(effects.into())]).into(),
+    }
+}
+
+#[test]
+fn golden_deltas() {
+    has(delta(), "04 00 01 01 00 c801 02 000064 01ff6563 00 00");
 }

@@ -9,7 +9,7 @@ use kv_machine::state::to_runs;
 use kv_wire::api::{Op, Outcome, Request, Response};
 use kv_wire::step::{AtomicWrite, LockOwner, Obstacle, Share, Step, StepReply};
 use kv_wire::txn::effects::{Effects, ReadSetEntry};
-use kv_wire::txn::{ABSENT, Change, Claims, Part, Parts, RemainingTtl, TxnId, claims};
+use kv_wire::txn::{ABSENT, Change, Claims, Delta, Part, Parts, RemainingTtl, TxnId, claims};
 
 /// A group that has the first two of three shards.
 pub fn group() -> Group {
@@ -212,4 +212,18 @@ fn a_flush_of_several_shards_leaves_out_those_with_locks_and_those_elsewhere() {
     begin(&mut group, &[1]).expect("it is free");
     let flushed = step(&mut group, 0, Step::Flush([0, 1, 2].into(), None));
     assert_eq!(flushed, StepReply::Confirmed(vec![true, false, false]));
+}
+
+/// A backup completes a committed transaction without the stored values, and cannot expand one.
+#[test]
+fn a_commit_under_locks_may_have_no_delta() {
+    let old = Bytes::from_iter(0..200);
+    let delta = Delta::of(&Change::Set(old.slice(1..), None), |_| Some(old.clone()));
+    let part = Part {
+        changes: [(key(0), delta.expect("it saves much"))].into(),
+        notes: Vec::new(),
+    };
+    let id = begin(&mut group(), &[0]).expect("it is free");
+    let refusal = Step::Commit(id, [(0, part.into())].into()).check();
+    assert!(refusal.is_err_and(|reason| reason.contains("deltas")));
 }

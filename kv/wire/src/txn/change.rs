@@ -1,6 +1,6 @@
 //! The change of one key in a transaction's write set. Logs and rows contain it.
 
-use super::delta::Delta;
+use super::edits::Edits;
 use super::{DELETED_PAGE, RemainingTtl};
 use crate::limits;
 use crate::op::{MAX_STRING, MAX_VALUE};
@@ -25,6 +25,23 @@ pub enum Change {
     /// A `Set` or a `Patch`, as its differences from what the key holds. Level 6. Only
     /// [effects](super::effects) have it, since their entry validates what the key holds.
     Delta(Box<Delta>, Option<RemainingTtl>),
+}
+
+/// A [`Change::Set`] or a [`Change::Patch`], with edits of the stored bytes in place of new ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delta {
+    pub(super) kind: Kind,
+    /// See [`Patch::fresh`].
+    pub(super) fresh: bool,
+    /// Whether the change may make the stored data grow.
+    pub(super) grows: bool,
+    /// Whether it leaves a hash whose fields expire.
+    pub(super) is_timed: bool,
+    /// The size of the whole change.
+    pub(super) whole_bytes: u32,
+    pub(super) value: Edits,
+    /// `None`: the page is deleted.
+    pub(super) pages: Vec<(u64, Option<Edits>)>,
 }
 
 /// A change of parts of a string.

@@ -22,13 +22,14 @@ mod change;
 mod claimed;
 mod decoding;
 pub mod delta;
+mod edits;
 pub mod effects;
 mod fact;
 pub(crate) mod shard_read;
 pub mod slices;
 pub mod workspace;
 
-pub use change::{Change, Overwrite};
+pub use change::{Change, Delta, Overwrite};
 pub use claimed::ClaimedKeys;
 pub(crate) use decoding::few;
 pub use fact::{Fact, ReadVersion};

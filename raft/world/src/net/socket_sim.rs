@@ -5,8 +5,8 @@
 //! while that count is at the limit. A peer that is a bare `TcpStream` reports no reading, and so
 //! sets no limit.
 //!
-//! madsim has one latency for all links. A test can give some of them a [`Path`] in addition, with a
-//! delay and a rate. The reader then gets no byte before it has arrived.
+//! madsim has one latency for all links. A test can give some of them a [`Path`] in addition, with
+//! a delay and a rate. The reader then gets no byte before it has arrived.
 
 use crate::clock::true_now;
 use crate::sync::lock;

@@ -47,10 +47,7 @@ pub struct Lag {
 }
 
 fn is_about_keys(passing: &FrameInfo<'_>) -> bool {
-    let is_near_read = passing.channel == kv_wire::near::CHANNEL
-        && passing.from.group != Some(0)
-        && passing.to.group != Some(0);
-    is_near_read || passing.channel == kv_client::api::CHANNEL
+    [kv_client::api::CHANNEL, kv_wire::near::CHANNEL].contains(&passing.channel)
 }
 
 impl Lag {

@@ -204,7 +204,7 @@ async fn latency(zone: u64, clients: usize, line: &'static str, trip: Duration) 
 #[simulated::test]
 async fn a_few_clients_do_not_wait_for_each_others_round_trips() {
     across(1, |zones| async move {
-        for trip in [ROUND_TRIP, Duration::from_millis(2)] {
+        for trip in [20, 8].map(Duration::from_millis) {
             zones.set_round_trip(trip);
             for (zone, line) in [(1, "set k v"), (1, "get k"), (3, "set k v"), (3, "get k")] {
                 // The first run opens the session, and finds the near member.

@@ -14,8 +14,9 @@ use super::*;
 use sim_tests::sim::zones::Zones;
 use world::clock::now;
 
-/// The time of a round trip between zones.
-const ROUND_TRIP: Duration = Duration::from_millis(20);
+/// The time of a round trip between zones. It is long, because each sync and each message within a
+/// zone takes a millisecond in the simulation.
+const ROUND_TRIP: Duration = Duration::from_millis(40);
 
 /// Runs a test on the clients' node. Group g is led in zone g.
 async fn across<F: Future<Output = ()> + Send + 'static>(

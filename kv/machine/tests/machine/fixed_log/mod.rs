@@ -56,6 +56,7 @@ fn later_commands() -> Vec<Command> {
     vec![
         Command::Clocks(readings),
         super::golden_level_6::pop_events(),
+        super::golden_level_6::effects_with_a_delta(),
     ]
 }
 

@@ -10,9 +10,9 @@
 
 use super::{Key, Workspace};
 use crate::op::MAX_BATCH_BYTES;
-use crate::txn::delta::{Delta, Piece};
+use crate::txn::delta::Piece;
 use crate::txn::effects::{Effects, ReadSetEntry};
-use crate::txn::{Change, Part, Parts, RemainingTtl, check_parts, slices};
+use crate::txn::{Change, Delta, Part, Parts, RemainingTtl, check_parts, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
