@@ -319,7 +319,7 @@ impl Cluster {
     }
 
     /// Asks for the latest configuration in the background.
-    pub(crate) fn refresh(&self) {
+    pub fn refresh(&self) {
         self.inner.router.refresh();
     }
 

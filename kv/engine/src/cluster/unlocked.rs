@@ -10,10 +10,11 @@ use super::compute::{Computation, ExecutionResult, Options, erased, restored};
 use super::shard_reads::{Prefetch, ShardReads, needed};
 use super::txn_deadline::TxnDeadline;
 use crate::failure::Failure;
-use kv_redis::{Read, Reply};
+use kv_redis::{Keyspace, Kind, Read, Reply};
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome, check_read};
 use kv_wire::capacity::are_many;
+use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claims, claims};
 use std::sync::Arc;
 use world::Boxed;
@@ -102,7 +103,8 @@ impl Cluster {
     }
 
     /// Executes a valid transaction that changes nothing, without locks. `None` means that a key
-    /// has changed meanwhile. An empty list of outcomes means that the replies do not fit.
+    /// has changed meanwhile, or that only a log entry can judge the `WATCH` of a stream. An empty
+    /// list of outcomes means that the replies do not fit.
     pub(crate) fn read_all_unlocked<'a>(
         &'a self,
         ops: &'a [Op],
@@ -114,11 +116,16 @@ impl Cluster {
             (self.capacity().check_claims(&claims)).map_err(Failure::Invalid)?;
             let ops_copy = ops.to_vec();
             let reply_fits = fits.clone();
-            let job: Computation<_> =
-                Arc::new(move |workspace| workspace.run_write_within(&ops_copy, &*reply_fits));
+            // An entry for several shards judges a `WATCH` by the versions alone, as this does.
+            let is_one_shard = claims.len() == 1;
+            let job: Computation<Option<Vec<Outcome>>> = Arc::new(move |workspace| {
+                let outcomes = workspace.run_write_within(&ops_copy, &*reply_fits);
+                let is_open = is_one_shard && fails_at_stream(workspace, &ops_copy, &outcomes);
+                (!is_open).then_some(outcomes)
+            });
             // Long strings are fetched only as far as they are used, and there is no early result.
             let result = self.compute_unlocked(&claims, false, &job, |_| None, &txn_deadline);
-            Ok(release_if_no_result(&fits, result.await?))
+            Ok(release_if_no_result(&fits, result.await?.flatten()))
         })
     }
 
@@ -205,6 +212,17 @@ impl Cluster {
         });
         Ok((claims, job))
     }
+}
+
+/// Whether a transaction has failed because a watched stream has a new version. A change of the
+/// stream's consumer groups raises that version too, and breaks no `WATCH`.
+fn fails_at_stream(workspace: &mut Workspace<'_>, ops: &[Op], outcomes: &[Outcome]) -> bool {
+    ops.iter().zip(outcomes).any(|pair| match pair {
+        (Op::Expect { key, .. }, Outcome::Changed) => {
+            matches!(workspace.stat(key), Ok(Some(stat)) if stat.kind == Kind::Stream)
+        }
+        _ => false,
+    })
 }
 
 /// Frees the memory reserved for a reply if there is no result, so that the read holds none while

@@ -369,6 +369,16 @@ impl CommandContext {
         self.port.service.replica.is_leader()
     }
 
+    /// Whether this member leads, and the engine's configuration gives a key to its group. If that
+    /// configuration is missing or differs, a newer one is fetched in the background.
+    pub(super) fn leads_key(&self, key: &[u8]) -> bool {
+        let is_own = self.cluster().group_of_key(key) == Some(self.port.service.group);
+        if !is_own {
+            self.cluster().refresh();
+        }
+        is_own && self.leads()
+    }
+
     /// Number of shards of the cluster.
     pub(super) async fn shards(&self) -> Result<u32, Reply> {
         self.or_refusal(self.engine().shards().await)

@@ -84,6 +84,43 @@ async fn a_watched_transaction_that_only_reads_writes_no_entry() {
 }
 
 #[simulated::test]
+async fn a_consumer_group_does_not_break_the_watch_of_a_transaction_that_only_reads() {
+    across(1, |_| async move {
+        let mut other = client(1).await;
+        let fresh = "del s;xadd s 1 f v;xgroup create s g 0;xreadgroup group g c streams s >";
+        for mut redis in [client(1).await, client(2).await, cluster_port().await] {
+            for (between, exec, expected) in [
+                ("xack s g 1", "multi;xlen s;exec", integers(&[1])),
+                ("xack s g 1", "multi;exec", integers(&[])),
+                ("xadd s 2 f v", "multi;xlen s;exec", Reply::NullArray),
+            ] {
+                ask(&mut other, fresh).await;
+                ask(&mut redis, "watch s").await;
+                ask(&mut other, between).await;
+                assert_eq!(ask(&mut redis, exec).await, expected, "{between};{exec}");
+            }
+        }
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn on_the_cluster_port_a_watched_read_is_redirected_and_needs_no_controllers() {
+    across(1, |zones| async move {
+        let address = redis_address(RedisPort::Cluster, 1, 2);
+        let mut follower = Connection::open(&address).await.expect("the port is open");
+        let read = "watch k;multi;strlen k;exec";
+        let reply = ask(&mut follower, &format!("readonly;{read}")).await;
+        let is_moved = matches!(&reply, Reply::Error(text) if text.starts_with("MOVED"));
+        assert!(is_moved, "{reply:?}");
+
+        zones.cluster.kill_group(0);
+        assert_eq!(ask(&mut cluster_port().await, read).await, integers(&[0]));
+    })
+    .await;
+}
+
+#[simulated::test]
 async fn a_watch_in_the_servers_own_group_adds_no_round_trip_to_its_exec() {
     across(2, |zones| async move {
         let [own, _] = key_of_each(&zones).await;

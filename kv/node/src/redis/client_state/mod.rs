@@ -247,12 +247,16 @@ impl ClientState {
     }
 
     /// The context for a write that begins now. A `PUBLISH` may reach any group on either port.
-    /// So may a watched transaction that only reads, since only a coordinator checks a `WATCH`
-    /// without a log entry.
+    ///
+    /// Only a coordinator checks a `WATCH` without a log entry, so a watched transaction that only
+    /// reads is relayed too. On the cluster port, that needs the leader of its keys: any other
+    /// server must redirect it, and must not wait for the controllers.
     fn context_for_write(&self, ops: &[kv_wire::Op]) -> CommandContext {
+        let base = &self.port.context;
+        let is_led = |key: &Bytes| self.port.kind == Kind::Cluster && base.leads_key(key);
         match self.phase_of(ops) {
             Phase::Relay => self.relay_context(),
-            _ if transaction::is_watched_read(ops) => self.relay_context(),
+            _ if transaction::key_of_watched_read(ops).is_some_and(is_led) => self.relay_context(),
             _ => self.context(),
         }
     }

@@ -103,9 +103,12 @@ fn is_read(op: &Op) -> bool {
     matches!(op, Op::Expect { .. } | Op::Redis(kv_redis::Op::Read(_)))
 }
 
-/// Whether operations are those of a transaction that has watched keys, and only reads.
-pub(super) fn is_watched_read(ops: &[Op]) -> bool {
-    matches!(ops.first(), Some(Op::Expect { .. })) && ops.iter().all(is_read)
+/// The first watched key, if operations are those of a transaction that has any, and only reads.
+pub(super) fn key_of_watched_read(ops: &[Op]) -> Option<&Bytes> {
+    match ops.first() {
+        Some(Op::Expect { key, .. }) if ops.iter().all(is_read) => Some(key),
+        _ => None,
+    }
 }
 
 impl ClientState {
