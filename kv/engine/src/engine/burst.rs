@@ -11,6 +11,7 @@
 use super::Context;
 use super::port::one_slot;
 use super::sent::{BurstTarget, PendingReply, SentBurst, which_read};
+use super::shape::shows_version;
 use crate::job::Job;
 use crate::route::{Kind, Route, SenderView, Span, route};
 use crate::shared::Recipient;
@@ -171,7 +172,7 @@ impl Context<'_> {
     /// The lowest shard of a read, if an entry of one group can execute it.
     fn shard_of_logged(self, ops: &[Op]) -> Option<ShardId> {
         let (shard, shape) = self.shape_of(ops, self.known_shards()?, false).ok()?;
-        (shape.span != Span::Groups).then_some(shard)
+        (shape.span != Span::Groups && !shows_version(ops)).then_some(shard)
     }
 
     /// The reads of a burst in the form for its entry. `None`: they do not suit one.

@@ -8,6 +8,7 @@
 use super::burst::RunSize;
 use super::port::Port;
 use super::sent::{failures, which_read};
+use super::shape::shows_version;
 use super::{Context, Work};
 use crate::failure::Failure;
 use crate::in_doubt::InDoubtWrite;
@@ -110,7 +111,7 @@ impl Context<'_> {
             let to = self
                 .destination(shard)
                 .filter(|_| shape.span != Span::Groups);
-            (suits && size.add(&ops)).then_some(Located {
+            (suits && !shows_version(&ops) && size.add(&ops)).then_some(Located {
                 ops,
                 shard,
                 to,

@@ -8,6 +8,7 @@ use crate::route::{Kind, Span, WorkShape};
 use ctrler_client::config::ShardId;
 use kv_wire::api::{Op, check_write};
 use kv_wire::capacity::Size;
+use kv_wire::step::lone_read;
 use kv_wire::{limits, slot};
 
 impl Context<'_> {
@@ -93,6 +94,12 @@ impl Context<'_> {
         };
         Ok((session_shard, shape))
     }
+}
+
+/// Whether a command is a `GETV`, which must not go along with writes. All writes of one entry or
+/// transaction give a key the same version, so a later value could have the version in its reply.
+pub(super) fn shows_version(ops: &[Op]) -> bool {
+    matches!(lone_read(ops), Some(kv_redis::Read::GetVersion(_)))
 }
 
 fn returns_value(op: &Op) -> bool {

@@ -97,6 +97,24 @@ async fn a_long_reply_between_writes_is_whole_and_in_its_place() {
     .await;
 }
 
+/// All writes of one entry or transaction give a key the same version.
+#[simulated::test]
+async fn getv_between_writes_shows_a_higher_version_for_each_value() {
+    across(2, |zones| async move {
+        let (tags, mut redis) = (two_tags(&zones).await, client(1).await);
+        let version = |pair: &[Reply]| match &pair[1] {
+            Reply::Array(both) => number(&both[1]),
+            other => panic!("{other:?} has no version"),
+        };
+        for tags in [&tags[..1], &tags[..]] {
+            let (_, replies) = measured(&mut redis, &in_turns(tags, 6, "set ?k #;getv ?k;")).await;
+            let versions = Vec::from_iter(replies.chunks(2).step_by(tags.len()).map(version));
+            assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
+        }
+    })
+    .await;
+}
+
 #[simulated::test]
 async fn a_read_in_an_entry_of_unknown_outcome_is_refused() {
     across(2, |zones| async move {
