@@ -50,10 +50,16 @@ impl Committed {
                 true => Some(RetryReason::Heavy),
                 false => pipeline.retry_reason,
             };
+            // Only a connection that has published has to wait until the messages are sent.
+            let executed = &pipeline.commands[..outcomes.len()];
+            let unsent = match !self.unsent.is_empty() && executed.iter().any(publishes) {
+                true => self.unsent.clone(),
+                false => Vec::new(),
+            };
             let _ = pipeline.done.send(Ok(Executed {
                 outcomes,
                 retry_reason,
-                unsent: self.unsent.clone(),
+                unsent,
             }));
         }
     }
@@ -223,6 +229,12 @@ fn execute(workspace: &mut Workspace<'static>, commands: &[AtomicWrite]) -> Vec<
         all.push(outcomes);
     }
     all
+}
+
+/// Whether a command publishes a message.
+fn publishes(command: &AtomicWrite) -> bool {
+    let is_message = |op: &Op| matches!(op, Op::Redis(op) if op.message().is_some());
+    command.0.iter().any(is_message)
 }
 
 /// Whether a read would fetch much while all pipelines wait, only to have its reply dropped.
