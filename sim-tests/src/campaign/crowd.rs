@@ -100,7 +100,7 @@ pub enum Habit {
     HangUps,
     /// They log in, and one may only read.
     Users,
-    /// Pipelines of plain reads, or of plain writes.
+    /// Pipelines of plain reads, of plain writes, or of both in turn.
     Pipelines,
     /// Further clients share streams as consumer groups.
     Consumers,

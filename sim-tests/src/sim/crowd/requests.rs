@@ -77,6 +77,16 @@ impl Drawing<'_> {
         if self.room >= 3 && self.may(Habit::Pipelines, 12) {
             return (0..1 + up_to(2)).map(|_| self.plain_write()).collect();
         }
+        if self.room >= 4 && self.may(Habit::Pipelines, 24) {
+            // Reads between writes, which keep changing their group if the keys are in two.
+            let keys = [self.key(), self.key()];
+            let pair = |n: u64| {
+                let add = Step::Add(keys[n as usize % 2], self.round.token());
+                [add, Step::Read(pick(&keys))]
+            };
+            let plain = |step: Step| self.request(Way::Plain, vec![step]);
+            return (0..1 + up_to(3)).flat_map(pair).map(plain).collect();
+        }
         if self.may(Habit::Pipelines, 4) {
             let is_whole = !one_in(3);
             let step = || {
