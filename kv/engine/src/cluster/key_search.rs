@@ -22,7 +22,7 @@ use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Claims, MAX_SHARDS};
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
-use world::clock::{Duration, timeout};
+use world::clock::{Duration, Instant, timeout};
 use world::sync::apart;
 
 /// How long [`Cluster::run_unlocked`] waits for one read. Keys that stay locked for longer, and
@@ -210,8 +210,10 @@ impl KeySearch<'_> {
         &mut self,
         is_declined: fn(&ErasedResult) -> bool,
     ) -> Result<ErasedResult, Failure> {
-        let mut failures = 0;
-        while failures < UNLOCKED_TRIES {
+        let (mut failures, txn_deadline, time) = (0, self.txn_deadline, self.cluster.timeout);
+        // A further try takes as long as the first, and half of the time is kept for locks.
+        let may_retry = || txn_deadline.may_go_on() || txn_deadline.elapsed() <= time / 4;
+        while failures == 0 || failures < UNLOCKED_TRIES && may_retry() {
             match self.round().await? {
                 Round::Done(result, first_read) => {
                     let needs_validation = !is_declined(&result);
@@ -223,8 +225,7 @@ impl KeySearch<'_> {
                 Round::Stale => failures += 1,
                 // Half of the time is kept for a route with locks.
                 Round::FoundKeys
-                    if !self.txn_deadline.may_go_on()
-                        && self.txn_deadline.elapsed() > self.cluster.timeout / 2 =>
+                    if !txn_deadline.may_go_on() && txn_deadline.elapsed() > time / 2 =>
                 {
                     return Err(RetryReason::Limit.into());
                 }
@@ -242,13 +243,14 @@ impl Cluster {
     /// The computation returns `None` to decline, for example if it has changed a key.
     ///
     /// No failure is validated, so the caller has to repeat the computation under locks after any.
+    /// The second member is the deadline, which only the progress of a large computation has moved.
     pub(crate) async fn run_unlocked<T: Send + 'static>(
         &self,
         claims: impl FnOnce() -> Claims + Send + 'static,
         job: &Computation<Option<T>>,
         blocks: bool,
         is_large: bool,
-    ) -> Result<Option<T>, Failure> {
+    ) -> (Result<Option<T>, Failure>, Instant) {
         let txn_deadline = TxnDeadline::new(self.timeout);
         if is_large {
             txn_deadline.lengthen().await;
@@ -274,8 +276,8 @@ impl Cluster {
             search.until_valid(is_declined).await
         };
         // Once it is large, the computation is polled on other threads, so other tasks go on.
-        let result = apart(Box::pin(computing), move || txn_deadline.is_long()).await;
-        result.map(restored)
+        let result = apart(Box::pin(computing), || txn_deadline.is_long()).await;
+        (result.map(restored), txn_deadline.deadline())
     }
 
     /// Adds to `claims` the undeclared keys that a computation would use now, by executing it

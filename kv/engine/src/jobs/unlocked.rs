@@ -36,7 +36,8 @@ impl JobSequence<'_> {
         let run: Computation<Option<SequenceOutcomes>> =
             Arc::new(move |workspace| run(&plans, workspace, local_ms, deadline));
         let (blocks, is_large) = (first.job.kind() != Kind::Write, first.job.is_large());
-        let reason = match cluster.run_unlocked(claims, &run, blocks, is_large).await {
+        let (result, extended) = cluster.run_unlocked(claims, &run, blocks, is_large).await;
+        let reason = match result {
             Ok(Some(outcomes)) => {
                 world::mark!("script: it only reads, and takes no locks");
                 for plan in self.plans.iter().take(outcomes.len()).filter(|_| !is_large) {
@@ -68,8 +69,9 @@ impl JobSequence<'_> {
                 last.used = Vec::new();
             }
         }
-        // A long computation must not leave too little time for the route that it needs.
-        self.deadline = self.deadline.max(now() + cluster.timeout() / 2);
+        // A large computation that makes progress has no timeout, so it gets time for its next
+        // route. Any other keeps its deadline.
+        self.deadline = deadline.max(extended.min(now() + cluster.timeout() / 2));
         self.batch_leader.locks = true;
         Err(reason.into())
     }

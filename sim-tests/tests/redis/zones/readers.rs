@@ -242,3 +242,34 @@ async fn a_job_of_a_queue_without_a_tag_takes_few_round_trips() {
     })
     .await;
 }
+
+#[simulated::test]
+async fn a_script_whose_group_fails_while_it_fetches_pages_ends_within_its_timeout() {
+    const FETCHES: &str = "txn: a coordinator fetches pages";
+    across(2, |zones| async move {
+        let (one, two) = (tags(&zones, 1).await, tags(&zones, 2).await);
+        let (cluster, mut redis) = (&zones.cluster, client(1).await);
+        let fields = String::from_iter((0..3000).map(|n| format!(" field{n} {n:020}")));
+        ask(&mut redis, &format!("hset {}{fields}", two[0])).await;
+        let script = "return(redis.call('hexists',KEYS[2],'field1500'))";
+        let line = format!("eval {script} 2 {} {}", one[0], two[0]);
+        assert_eq!(ask(&mut redis, &line).await, Reply::Integer(1));
+        sleep(Duration::from_secs(2)).await;
+
+        let [first, second, third] = [1, 2, 3].map(|node| cluster.key(2, node));
+        let (call, before, began) = (commands(&line), hits(FETCHES), now());
+        let outage = async {
+            while hits(FETCHES) == before {
+                assert!(began.elapsed() < Duration::from_secs(2), "no fetch");
+                sleep(Duration::from_millis(1)).await;
+            }
+            cluster.nodes.partition(&[&[first], &[second], &[third]]);
+        };
+        let (answers, ()) = tokio::join!(redis.exchange(&call, Duration::from_secs(10)), outage);
+        let took = began.elapsed();
+        cluster.nodes.heal();
+        assert!(answers[0].is_err(), "{answers:?}");
+        assert!(took < Duration::from_millis(4500), "{took:?}");
+    })
+    .await;
+}

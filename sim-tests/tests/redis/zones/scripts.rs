@@ -207,3 +207,20 @@ async fn a_script_that_writes_does_not_wait_for_the_round_of_those_that_read() {
     })
     .await;
 }
+
+#[simulated::test]
+async fn a_flush_that_fails_does_not_wait_beyond_its_timeout() {
+    across(1, |zones| async move {
+        let (cluster, mut redis) = (&zones.cluster, client(1).await);
+        ask(&mut redis, "script load return(7)").await;
+        let [first, second, third] = [1, 2, 3].map(|node| cluster.key(1, node));
+        cluster.nodes.partition(&[&[first], &[second], &[third]]);
+        let (flush, began) = (commands("script flush"), now());
+        let answers = redis.exchange(&flush, Duration::from_secs(10)).await;
+        let took = began.elapsed();
+        cluster.nodes.heal();
+        assert!(answers[0].is_err(), "{answers:?}");
+        assert!(took < Duration::from_millis(4500), "{took:?}");
+    })
+    .await;
+}

@@ -225,7 +225,8 @@ impl Scripts {
             trace.show(instruments);
         }
         caller.log_denial_in(&program);
-        if flushes {
+        // A flush that has failed promises nothing, and may have used up its timeout.
+        if flushes && outcomes.is_ok() {
             world::clock::sleep(lease::flush_time()).await;
         }
         outcomes
