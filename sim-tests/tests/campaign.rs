@@ -224,3 +224,43 @@ fn about_one_plan_in_five_has_leases_and_its_clocks_keep_their_assumption() {
         assert!(is_within, "{event}");
     }
 }
+
+#[test]
+fn some_plans_have_a_rate_limit() {
+    let has_limit = |plan: &Plan| plan.events.iter().any(|it| it.fault.name() == "RateLimit");
+    let count = (0..1000).map(draw::plan).filter(has_limit).count();
+    assert!((30..=150).contains(&count), "{count}");
+}
+
+/// The limit outlasts the load, and its backlog would take many seconds at that rate.
+#[test]
+fn a_rate_limit_fills_the_links_of_a_leader_and_ends_before_the_healing() {
+    use sim_tests::campaign::fault::{Fault, Member, Target};
+    use sim_tests::campaign::plan::{Event, Options};
+    let (group, member, peer, rate) = (1, Member::Leader, None, 20_000);
+    let who = Target { group, member };
+    let plan = Plan {
+        seed: seed(),
+        other_seed: None,
+        options: Options {
+            groups: 1,
+            joined: 1,
+            ctrlers: 1,
+            padding: 20_000,
+            load_ms: 5000,
+            ..Options::default()
+        },
+        events: vec![Event {
+            at_ms: 2000,
+            for_ms: 5000,
+            fault: Fault::RateLimit { who, peer, rate },
+        }],
+    };
+    let record = campaign::run("campaign", &plan, false);
+    if let Some(violation) = &record.violation {
+        fail(violation);
+    }
+    assert_eq!(record.summary.effective.get("RateLimit"), Some(&1));
+    let mark = "mail: a copy overtakes the entries of a full connection";
+    assert!(record.summary.marks.get(mark).is_some_and(|hits| *hits > 0));
+}

@@ -12,8 +12,8 @@
 //! times over.
 //!
 //! Then any plan may get backups, a crowd, soloists, fault sites, lower thresholds, a flood, faults
-//! at coverage marks (`aimed`), and leases or a preferred zone (`settings`). Each stage draws from
-//! a generator of its own, so that a change to it leaves the others as they are.
+//! at coverage marks (`aimed`), leases or a preferred zone (`settings`), and rate limits. Each
+//! stage draws from a generator of its own, so that a change to it leaves the others as they are.
 //!
 //! Seeds 14, 36, 58, … draw a *supervised* plan instead (`supervised`), which has no such stages.
 
@@ -83,7 +83,7 @@ pub fn plan(seed: u64) -> Plan {
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
     type Stage = fn(&mut Drawing);
-    let stages: [(u64, Stage); 14] = [
+    let stages: [(u64, Stage); 15] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
         (0x434c_4945, Drawing::long_pipelines),
@@ -98,6 +98,7 @@ pub fn plan(seed: u64) -> Plan {
         (0x4c45_4153, Drawing::leases),
         (0x4e45_4152, Drawing::zones),
         (0x5a4f_4e45, Drawing::preferred_zone),
+        (0x5241_5445, Drawing::rate_limits),
     ];
     for (salt, stage) in stages.into_iter().filter(|_| !is_supervised) {
         drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);

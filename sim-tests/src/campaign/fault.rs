@@ -83,6 +83,14 @@ pub enum Fault {
         b: u64,
         by_ms: u64,
     },
+    /// Each direction of each connection between a server and the other servers carries only `rate`
+    /// bytes in a second. With a `peer`, only those to that member of its group do. The backlog
+    /// arrives when the event ends, and the load phase waits for that.
+    RateLimit {
+        who: Target,
+        peer: Option<Member>,
+        rate: u64,
+    },
     /// The highest latency of the whole network rises by `most_ms`.
     Latency { most_ms: u64 },
     /// All frames from and to a server are lost, while its connections stay open.
@@ -317,6 +325,7 @@ impl Fault {
             Messages { .. }
             | Lag { .. }
             | SlowLink { .. }
+            | RateLimit { .. }
             | Latency { .. }
             | HalfOpen(_)
             | Resets { .. }
@@ -412,6 +421,8 @@ impl Fault {
             | HandOver { group }
             | Quota { group, .. }
             | LeaderChain { group, .. } => Aim::Group(*group),
+            // A leader with full links stays the leader, so no majority is free of this fault.
+            RateLimit { who, .. } => Aim::Group(who.group),
             SplitAll { .. } | PowerCut => Aim::Everybody,
             Messages { .. }
             | Lag { .. }

@@ -59,6 +59,7 @@ impl Zones {
         let path = Path {
             delay: Duration::ZERO,
             rate: None,
+            rate_lasts: None,
         };
         let between = Arc::new(Mutex::new(Between { path, bytes: 0 }));
         let links = between.clone();

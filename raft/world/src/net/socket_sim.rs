@@ -35,6 +35,9 @@ pub struct Path {
     pub delay: Duration,
     /// The bytes that one direction of a connection sends in a second. `None`: any number.
     pub rate: Option<u64>,
+    /// The rate ends after this time, and the bytes that still wait are then sent at once. `None`:
+    /// it holds for all of them.
+    pub rate_lasts: Option<Duration>,
 }
 
 /// Chooses the path for a write, from the sender, the receiver and the number of bytes.
@@ -81,19 +84,24 @@ struct Direction {
 impl Direction {
     /// Notes when bytes arrive that are written now.
     fn send(&mut self, bytes: usize, path: Option<Path>) {
-        let Some(Path { delay, rate }) = path else {
+        let Some(path) = path else {
             // Bytes do not overtake those that took a path.
             if let Some((_, last)) = self.in_transit.back_mut() {
                 *last += bytes;
             }
             return;
         };
-        let (now, size) = (true_now(), rate.map_or(bytes.max(1), |_| SEGMENT));
+        let (now, rate) = (true_now(), path.rate);
+        let size = rate.map_or(bytes.max(1), |_| SEGMENT);
         for piece in (0..bytes).step_by(size).map(|at| size.min(bytes - at)) {
             let seconds = rate.map_or(0.0, |rate| piece as f64 / rate as f64);
             let begins = self.busy_until.map_or(now, |until| until.max(now));
-            let sent = *(self.busy_until).insert(begins + Duration::from_secs_f64(seconds));
-            self.in_transit.push_back((sent + delay, piece));
+            let mut sent = begins + Duration::from_secs_f64(seconds);
+            if let Some(lasts) = path.rate_lasts {
+                sent = sent.min(begins.max(now + lasts));
+            }
+            self.busy_until = Some(sent);
+            self.in_transit.push_back((sent + path.delay, piece));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Independent faults: each family that is on adds events at a random rate, each with its own time
 //! and length.
 
-use super::Drawing;
+use super::{CROWDED, Drawing};
 use crate::campaign::fault::{DiskOp, Down, FAMILIES, Fault, Member, Moment, Part, Scope, Target};
 
 impl Drawing {
@@ -112,6 +112,33 @@ impl Drawing {
             _ => Fault::HalfOpen(self.who()),
         };
         (for_ms, fault)
+    }
+
+    /// Fills links, in plans with other faults of messages and in those about moves.
+    pub(super) fn rate_limits(&mut self) {
+        let percent = match self.options.focus.as_str() {
+            "" | CROWDED if self.on("messages") => 70,
+            "moves" => 40,
+            _ => return,
+        };
+        if self.is_exact() || !self.draw.percent(percent) {
+            return;
+        }
+        for _ in 0..self.draw.between(1, 3) {
+            let (mut who, mut peer) = (self.who(), None);
+            // Entries take only the links from a leader.
+            if self.members(who.group) > 1 && self.draw.percent(40) {
+                who.member = Member::Leader;
+                peer = Some(Member::Follower(self.draw.between(0, 1)));
+            }
+            let rate = self.draw.pick(&[4000, 20_000, 20_000, 100_000, 500_000]);
+            let at_ms = self.draw.between(0, self.busy_ms() * 3 / 4);
+            let for_ms = self.draw.between(1000, 8000).min(self.busy_ms() - at_ms);
+            let (fault, spared) = (Fault::RateLimit { who, peer, rate }, self.options.spared);
+            if spared == 0 || !fault.touches(spared) {
+                self.add(at_ms, for_ms, fault);
+            }
+        }
     }
 
     pub(super) fn down(&mut self) -> Down {

@@ -283,6 +283,7 @@ async fn faults(
         true => drop(timeout(load, traffic.crowd.ended()).await),
         false => sleep(load).await,
     }
+    network::until_drained().await;
     events.iter().for_each(|event| event.abort());
     (nemesis.orders, nemesis.vault)
 }

@@ -145,6 +145,8 @@ impl Nemesis {
             Fault::Down { how, .. } if *how != Down::Silent => Trouble::new(hit, AFTER_A_CRASH),
             // Other servers close their connections when they alone miss a group.
             Fault::CutFromClients { .. } => Trouble::new(hit, AFTER_SILENCE).everywhere(),
+            // The server's requests to all other groups wait too.
+            Fault::RateLimit { peer: None, .. } => Trouble::new(hit, AFTER_SILENCE).everywhere(),
             Fault::DiskHang { by_ms, .. } => Trouble::new(hit, ms(*by_ms) + AFTER_SILENCE),
             Fault::HandOver { .. } => Trouble::new(&[], ms(500)),
             moves if moves.family() == "shards" => Trouble::new(&[], ms(500)),

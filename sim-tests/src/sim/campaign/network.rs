@@ -5,12 +5,15 @@ use super::view;
 use crate::campaign::fault::Scope;
 use crate::sim::conditions::{AFTER_SILENCE, Trouble};
 use crate::sim::nodes::{Key, Nodes};
+use crate::sim::trace::now_us;
 use crate::sim::wire::{twice, unit};
 use madsim::net::NetSim;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 use world::net::inject::{FrameInfo, Verdict, set_judge};
+use world::net::socket::{Path, set_paths};
 use world::net::{Hello, Kind};
 use world::random::random_u64;
 
@@ -73,12 +76,28 @@ pub struct Slow {
     pub by: Duration,
 }
 
+/// See [`Fault::RateLimit`](crate::campaign::fault::Fault::RateLimit). Machines are given as
+/// (group, first node id).
+#[derive(Clone, Copy, Debug)]
+pub struct RateLimit {
+    /// The machine at one end of the connections.
+    pub machine: (u64, u64),
+    /// That at their other end. `None`: any server.
+    pub peer: Option<(u64, u64)>,
+    /// Bytes in a second.
+    pub rate: u64,
+    /// When it ends (µs).
+    pub until_us: u64,
+}
+
 #[derive(Default)]
 struct State {
     lag: Option<Lag>,
     cuts: BTreeMap<Cut, u32>,
     rates: BTreeMap<usize, Rates>,
     slow: BTreeMap<usize, Slow>,
+    /// Each with the bytes that it has slowed.
+    rate_limits: BTreeMap<usize, (RateLimit, usize)>,
     /// The machine, as (group, first node id), whose frames vanish while its connections stay open,
     /// and which of them do.
     black: BTreeMap<usize, ((u64, u64), Vanish)>,
@@ -110,6 +129,7 @@ thread_local! {
 pub fn install() {
     STATE.with(|s| *s.borrow_mut() = State::default());
     set_judge(Some(Box::new(judge)));
+    set_paths(Some(Box::new(path)));
 }
 
 /// Cuts traffic. Several faults may cut the same.
@@ -169,7 +189,7 @@ pub fn calm() -> bool {
     STATE.with(|s| {
         let state = s.borrow();
         let quiet = state.rates.is_empty() && state.slow.is_empty();
-        quiet && state.cuts.is_empty() && state.black.is_empty()
+        quiet && state.rate_limits.is_empty() && state.cuts.is_empty() && state.black.is_empty()
     })
 }
 
@@ -197,6 +217,24 @@ pub fn slow(name: usize, slow: Option<Slow>) {
         Some(slow) => s.borrow_mut().slow.insert(name, slow),
         None => s.borrow_mut().slow.remove(&name),
     });
+}
+
+/// Limits the rate of connections under a name.
+pub fn limit_rate(name: usize, limit: RateLimit) {
+    STATE.with_borrow_mut(|state| state.rate_limits.insert(name, (limit, 0)));
+}
+
+/// Ends the rate limit of a name, and returns the bytes that it has slowed.
+pub fn end_rate_limit(name: usize) -> usize {
+    let ended = STATE.with_borrow_mut(|state| state.rate_limits.remove(&name));
+    ended.map_or(0, |(_, bytes)| bytes)
+}
+
+/// Waits until all rate limits have ended. [`heal`] cannot speed up bytes that were sent under one.
+pub async fn until_drained() {
+    while STATE.with_borrow(|state| !state.rate_limits.is_empty()) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }
 
 /// Makes frames of a machine, given as (group, first node id), vanish under a name, or ends the
@@ -250,6 +288,36 @@ impl State {
 fn machine(hello: &Hello) -> Option<(u64, u64)> {
     let group = hello.group?;
     Some((group, view::place(group, hello.node)))
+}
+
+/// The machine that has an address, as (group, first node id). `None` for a client.
+fn machine_at(address: IpAddr) -> Option<(u64, u64)> {
+    match address {
+        IpAddr::V4(ip) if let [_, 0, group, place] = ip.octets() => {
+            Some((u64::from(group), u64::from(place)))
+        }
+        _ => None,
+    }
+}
+
+/// The path of a write: that of the lowest rate limit on its connection, if there is any.
+fn path(from: IpAddr, to: IpAddr, bytes: usize) -> Option<Path> {
+    let (from, to) = (machine_at(from)?, machine_at(to)?);
+    let applies = |limit: &RateLimit| {
+        let is_between = |a, b| limit.machine == a && limit.peer.is_none_or(|peer| peer == b);
+        from != to && (is_between(from, to) || is_between(to, from))
+    };
+    STATE.with_borrow_mut(|state| {
+        let all = state.rate_limits.values_mut().filter(|it| applies(&it.0));
+        let (limit, slowed) = all.min_by_key(|it| it.0.rate)?;
+        *slowed += bytes;
+        let left_us = limit.until_us.saturating_sub(now_us());
+        Some(Path {
+            delay: Duration::ZERO,
+            rate: Some(limit.rate),
+            rate_lasts: Some(Duration::from_micros(left_us)),
+        })
+    })
 }
 
 fn within(scope: Scope, from: &Hello, to: &Hello) -> bool {

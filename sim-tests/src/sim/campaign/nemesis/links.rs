@@ -1,9 +1,10 @@
-//! Faults of the network: partitions, and frames that are lost, late or corrupt.
+//! Faults of the network: partitions, frames that are lost, late or corrupt, and full links.
 
 use super::{Nemesis, Running, ms};
-use crate::campaign::fault::Fault;
-use crate::sim::campaign::network::{self, Cut, Rates, Slow, Vanish};
+use crate::campaign::fault::{Fault, Member, Target};
+use crate::sim::campaign::network::{self, Cut, RateLimit, Rates, Slow, Vanish};
 use crate::sim::nodes::Key;
+use crate::sim::trace::now_us;
 use crate::sim::wire::unit;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -71,6 +72,9 @@ impl Nemesis {
             Fault::CutFromClients { hears, .. } => {
                 self.black_hole(running, Vanish::Clients(!hears)).await;
             }
+            &Fault::RateLimit { who, peer, rate } => {
+                self.limit_rate(running, who, peer, rate).await
+            }
             _ => self.bad_links(running).await,
         }
     }
@@ -84,6 +88,32 @@ impl Nemesis {
             }
             sleep(every.mul_f64(1.0 + unit())).await;
         }
+    }
+
+    async fn limit_rate(
+        &self,
+        running: &Running<'_>,
+        who: Target,
+        peer: Option<Member>,
+        rate: u64,
+    ) {
+        let site = |member: Member| {
+            let key = self.key(Target { member, ..who });
+            key.map(|key| self.machines.site(key))
+        };
+        let (Some(machine), peer @ (None | Some(Some(_)))) = (site(who.member), peer.map(site))
+        else {
+            return;
+        };
+        let limit = RateLimit {
+            machine,
+            peer: peer.flatten(),
+            rate,
+            until_us: now_us() + running.long.as_micros() as u64,
+        };
+        network::limit_rate(running.number, limit);
+        sleep(running.long).await;
+        self.works(running, network::end_rate_limit(running.number) > 0);
     }
 
     /// Frames of a server vanish while its connections stay open.
