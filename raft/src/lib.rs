@@ -40,9 +40,9 @@
 //!
 //! Reads do not go through the log (ReadIndex, Raft thesis §6.4). [`Replica::read`] works on any
 //! member. The leader notes its commit index, and a quorum confirms that it still leads: by a
-//! heartbeat round, by the request of the follower that asks, or by a lease
-//! ([`Replica::set_leases`]). The member that was asked waits until it has applied that index, then
-//! calls [`Machine::read`].
+//! heartbeat round, or by the request of the follower that asks. The member that was asked waits
+//! until it has applied that index, then calls [`Machine::read`]. With [`Replica::read_by`], a
+//! caller may let a leader rely on a lease instead ([`Replica::set_leases`]).
 //!
 //! # What is durable when
 //!

@@ -24,6 +24,17 @@ pub struct EncodedProgram<'a> {
     pub steps: Vec<EncodedStep<'a>>,
 }
 
+impl EncodedProgram<'_> {
+    /// Whether no step can write, whatever it finds.
+    pub fn only_reads(&self) -> bool {
+        self.steps.iter().all(|step| match step {
+            EncodedStep::Op(op) => matches!(**op, Op::Redis(kv_redis::Op::Read(_))),
+            EncodedStep::Reply(_) => true,
+            EncodedStep::Script { writes, .. } => !writes,
+        })
+    }
+}
+
 /// One command of an [`EncodedProgram`]. It is unrelated to a [`Step`](crate::step::Step).
 #[derive(Serialize, Deserialize)]
 pub enum EncodedStep<'a> {

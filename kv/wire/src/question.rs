@@ -34,7 +34,8 @@ pub struct Questions {
 /// One request in a batch of [`Questions`]. No question changes any data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// Executes a read-only command on keys of this shard.
+    /// Executes a read-only command on keys of this shard. A leader may answer by its lease, so
+    /// this is only for a reply that goes to a client.
     Read(ShardId, Read),
     /// Like `EXISTS` of one key, but a locked key counts as one that exists, so it never waits. A
     /// blocking pop asks this first, so that an empty key costs no log entry.

@@ -49,6 +49,9 @@ pub enum Input {
     /// [`Output::reads`]. The driver chooses the ids and never repeats one within a run of the
     /// core.
     Read(u64),
+    /// Like [`Input::Read`], but a leader may answer by its lease. The read is then stale if the
+    /// clocks break the assumption at [`Settings::grant_time`](crate::Settings::grant_time).
+    LeasedRead(u64),
     /// Something waits for this node's disk, but perhaps not for a [`Write`]. If all writes are
     /// durable, a leader writes its hard state once more. If the disk hangs, that write is never
     /// durable, and the leader steps down.
@@ -120,8 +123,8 @@ pub enum Input {
     /// The driver's monotonic clock shows this time. It precedes each input for which
     /// [`Core::needs_clock`](crate::Core::needs_clock) holds.
     Clock(Time),
-    /// Whether this node, whenever it leads, asks for leases and answers reads by them. False at
-    /// the start.
+    /// Whether this node, whenever it leads, asks for leases and answers an
+    /// [`Input::LeasedRead`] by them. False at the start.
     Leases(bool),
 }
 

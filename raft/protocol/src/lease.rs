@@ -11,6 +11,7 @@
 //! clock advances by [`grant_time`](crate::Settings::grant_time), that of its leader advances by at
 //! least [`lease_time`](crate::Settings::lease_time).
 //!
+//! - Only the leader's own [`Input::LeasedRead`] uses a lease. No other read depends on a clock.
 //! - A grant binds its member whatever becomes of its term, its leader or its membership. The
 //!   leader counts the grants anew for each read, by the membership in force.
 //! - Grants are not written to disk. So a member that restarts acts as if it had just made one.
@@ -27,7 +28,8 @@ impl Core {
     /// after the input has arrived.
     pub fn needs_clock(&self, input: &Input) -> bool {
         match input {
-            Input::Read(_) => self.uses_leases,
+            // Any read may begin a round, which asks for a lease.
+            Input::Read(_) | Input::LeasedRead(_) => self.uses_leases,
             Input::Tick => self.uses_leases || self.withholds_vote(),
             Input::Receive { message, .. } => match message {
                 Message::LeaseRequest { .. } => true,

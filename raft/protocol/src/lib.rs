@@ -37,7 +37,7 @@
 //! - After a crash the core restarts from the durable writes, with a new seed: [`Start`].
 //! - A disk that lost synced data is not hidden from the core: [`Abstain`], [`Start::state_lost`].
 //!
-//! Leases are the exception, and are off until [`Input::Leases`]. A read that uses one is
+//! Leases are the exception, and are off until [`Input::Leases`]. An [`Input::LeasedRead`] is then
 //! linearizable only while the clocks keep the assumption at [`Settings::grant_time`].
 //!
 //! # Example

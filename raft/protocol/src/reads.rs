@@ -1,8 +1,8 @@
 //! Linearizable reads without a log entry: ReadIndex (thesis §6.4), in batches.
 //!
 //! A read needs a quorum whose members had voted in no later term when it arrived. The leader knows
-//! that of itself, of a follower that forwards the read, and of those whose `lease` lasts. If they
-//! are a quorum, it answers at once.
+//! that of itself, and of a follower that forwards the read. For a leased read of its own, it
+//! assumes it of those whose `lease` lasts. If they are a quorum, it answers at once.
 //!
 //! Otherwise it takes a heartbeat round. One that a quorum answers proves that the sender still led
 //! when the round began. So a round serves exactly the reads that arrived before it began.
@@ -21,10 +21,10 @@ const MAX_ROUNDS: usize = 12;
 const MAX_READS: usize = 16_384;
 
 impl Core {
-    /// Handles [`Input::Read`](crate::Input::Read).
-    pub(crate) fn read(&mut self, id: u64) {
+    /// Handles [`Input::Read`](crate::Input::Read), or with `may_lease` a leased read.
+    pub(crate) fn read(&mut self, id: u64, may_lease: bool) {
         if self.leader_state.is_some() {
-            return self.queue_read(self.id, self.incarnation, id);
+            return self.queue_read(self.id, self.incarnation, id, may_lease);
         }
         match self.leader {
             Some(leader) if self.forwarded.len() < MAX_READS => {
@@ -65,8 +65,8 @@ impl Core {
     }
 
     /// Whether this leader can answer a read that has just come from `asker` without a round.
-    fn is_confirmed(&self, asker: NodeId) -> bool {
-        let has_lease = self.may_hold_lease();
+    fn is_confirmed(&self, asker: NodeId, may_lease: bool) -> bool {
+        let has_lease = may_lease && self.may_hold_lease();
         let may_answer = |l: &&LeaderState| self.commit >= l.noop_index;
         let Some(leader_state) = self.leader_state.as_ref().filter(may_answer) else {
             return false;
@@ -80,9 +80,9 @@ impl Core {
     }
 
     /// Answers a read at the leader, or queues it and begins a round for it if possible.
-    fn queue_read(&mut self, node: NodeId, incarnation: u64, id: u64) {
+    fn queue_read(&mut self, node: NodeId, incarnation: u64, id: u64, may_lease: bool) {
         let commit = self.commit;
-        if self.is_confirmed(node) {
+        if self.is_confirmed(node, may_lease) {
             why!(
                 self,
                 "read {id} of {node}: a quorum without a round -> read index {commit}"
@@ -112,7 +112,8 @@ impl Core {
     /// Handles a read that a follower forwarded. `current` says whether it is in this node's term.
     pub(crate) fn on_read_index(&mut self, from: NodeId, incarnation: u64, id: u64, current: bool) {
         if self.leader_state.is_some() && current {
-            return self.queue_read(from, incarnation, id);
+            // `false`: the request does not say whether its read may use a lease.
+            return self.queue_read(from, incarnation, id, false);
         }
         why!(self, "read {id} of {from}: not its leader -> refuse");
         self.reply((from, incarnation, id), Err(ReadRefusal::NoLeader));

@@ -70,9 +70,9 @@ fn holder() -> Solo {
     solo
 }
 
-/// Whether a read is answered at once, with no message.
+/// Whether a leased read is answered at once, with no message.
 fn reads(solo: &mut Solo, time: Time) -> bool {
-    let out = at(solo, time, Input::Read(time));
+    let out = at(solo, time, Input::LeasedRead(time));
     out.messages.is_empty() && out.reads.iter().any(|read| read.result == Ok(1))
 }
 
@@ -122,26 +122,41 @@ fn a_lease_counts_from_its_request_and_ends_without_a_tick() {
 }
 
 #[test]
-fn a_lease_needs_a_quorum_to_which_the_asking_follower_counts() {
+fn a_lease_needs_the_grants_of_a_quorum() {
     let mut solo = leader(5, true);
     asks(&mut solo, 1000);
     grant(&mut solo, 2, 1000);
-    let mut answers = |asker, time| {
-        let (term, incarnation, id) = (1, 1, 1);
-        let request = Message::ReadIndex {
-            term,
-            incarnation,
-            id,
-        };
-        let out = at(&mut solo, time, from(asker, request));
-        matches!(out.messages[0].message, Message::ReadIndexReply { .. })
+    assert!(!reads(&mut solo, 1001));
+    grant(&mut solo, 5, 1000);
+    assert!(reads(&mut solo, 1002));
+}
+
+#[test]
+fn only_a_leased_read_is_answered_by_a_lease() {
+    let mut solo = holder();
+    assert!(at(&mut solo, 1001, Input::Read(1)).reads.is_empty());
+    assert!(reads(&mut solo, 1001));
+    // The round of the first read shows that the leader was replaced in spite of its lease.
+    let out = solo.acknowledge(3, 2, 0);
+    let (id, result) = (1, Err(ReadRefusal::Deposed));
+    assert_eq!(out.reads, [ReadOutcome { id, result }]);
+}
+
+#[test]
+fn a_forwarded_read_is_not_answered_by_a_lease() {
+    let mut solo = leader(5, true);
+    asks(&mut solo, 1000);
+    (2..=5).for_each(|from| grant(&mut solo, from, 1000));
+    assert!(reads(&mut solo, 1001));
+    let (term, incarnation, id) = (1, 1, 1);
+    let request = Message::ReadIndex {
+        term,
+        incarnation,
+        id,
     };
-    assert!(!answers(2, 1001) && answers(3, 1001) && !answers(3, 1000 + LEASE));
-    assert!(!reads(&mut solo, 1201));
-    grant(&mut solo, 2, 1200);
-    assert!(!reads(&mut solo, 1202));
-    grant(&mut solo, 5, 1200);
-    assert!(reads(&mut solo, 1203));
+    let out = at(&mut solo, 1001, from(3, request));
+    let is_answer = |e: &Envelope| matches!(e.message, Message::ReadIndexReply { .. });
+    assert!(!out.messages.is_empty() && !out.messages.iter().any(is_answer));
 }
 
 #[test]
@@ -149,7 +164,7 @@ fn a_lease_serves_no_read_before_the_term_has_committed_an_entry() {
     let mut solo = leader(3, false);
     asks(&mut solo, 1000);
     grant(&mut solo, 2, 1000);
-    assert!(at(&mut solo, 1001, Input::Read(1)).reads.is_empty());
+    assert!(at(&mut solo, 1001, Input::LeasedRead(1)).reads.is_empty());
 }
 
 #[test]

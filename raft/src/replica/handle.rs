@@ -1,6 +1,6 @@
 //! The handle of a running replica: what the server and its clients call.
 
-use super::apply::events::{Apply, Asked, Query, Quorum, Waiter};
+use super::apply::events::{Apply, Asked, Confirmation, Query, Quorum, Waiter};
 use super::apply::typed::{QuerySlot, TypedCommand};
 use super::consensus::events::Event;
 use super::error::{ProposeError, ReadError, TransferError};
@@ -222,13 +222,15 @@ impl<M: Machine> Replica<M> {
         deadline: Duration,
         watch: Stopwatch,
     ) -> Result<Bytes, ReadError> {
-        self.read_with(query, Quorum::Before, deadline, watch).await
+        self.read_with(query, Quorum::Before, Confirmation::Quorum, deadline, watch)
+            .await
     }
 
-    async fn read_with(
+    pub(super) async fn read_with(
         &self,
         query: Asked,
         quorum: Quorum,
+        confirmation: Confirmation,
         deadline: Duration,
         watch: Stopwatch,
     ) -> Result<Bytes, ReadError> {
@@ -238,6 +240,7 @@ impl<M: Machine> Replica<M> {
             reply,
             watch,
             quorum,
+            confirmation,
         });
         let read = async {
             if let Some(place) = self.shared.raft.try_reserve() {
@@ -391,7 +394,7 @@ impl<M: TypedMachine> Replica<M> {
             .await
     }
 
-    /// Like [`Replica::read_typed_timed`], but a leader answers first, from all that it knows to be
+    /// Like [`Replica::read_typed_by`], but a leader answers first, from all that it knows to be
     /// committed. It asks a quorum afterwards, and only if `needs_quorum` says so of the answer.
     ///
     /// Such an answer is linearizable. Any other may be stale, because the leader may be deposed.
@@ -400,19 +403,21 @@ impl<M: TypedMachine> Replica<M> {
         &self,
         query: M::Query,
         needs_quorum: fn(&M::Answer) -> bool,
+        confirmation: Confirmation,
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Result<(M::Answer, Charge), ReadError> {
         let (began, slot) = (now(), Arc::new(QuerySlot::<M>::new(query)));
         let (typed, assumed) = (Arc::downgrade(&slot), Arc::new(OnceLock::new()));
         let deferred = Quorum::Deferred(assumed.clone());
-        self.read_with(Asked::Typed(typed), deferred, deadline, watch.clone())
+        let query = Asked::Typed(typed);
+        self.read_with(query, deferred, confirmation, deadline, watch.clone())
             .await?;
         let (answer, charge) = slot.take().ok_or(ReadError::Stopped)?;
         if assumed.get().is_some() && needs_quorum(&answer) {
             let left = deadline.saturating_sub(began.elapsed());
-            let nothing = Asked::Bytes(Bytes::new());
-            self.read_with(nothing, Quorum::After(assumed), left, watch.clone())
+            let (nothing, after) = (Asked::Bytes(Bytes::new()), Quorum::After(assumed));
+            self.read_with(nothing, after, confirmation, left, watch.clone())
                 .await?;
         }
         Ok((answer, charge))

@@ -46,6 +46,7 @@ mod trace;
 pub mod unsafe_recovery;
 mod version;
 
+pub use apply::events::Confirmation;
 pub use error::{ChangeError, Fatal, ProposeError, ReadError, TransferError};
 pub use flow::reply_budget::Charge;
 pub use handle::{Class, Replica};

@@ -183,13 +183,18 @@ fn clocks_that_run_apart_give_a_stale_read_only_with_leases() {
         states: 100_000,
     };
     let report = breadth_first(&mut Raft::new(free), limits, |_| {});
-    let (_, what) = report.broken.expect("a lease outlasts its grants");
+    let (_, what) = report.broken.as_ref().expect("a lease outlasts its grants");
     assert!(what.ends_with("(not linearizable)"), "{what}");
     let without = Bound {
         leases: false,
         ..free
     };
     every_state(without, 10_000);
+    let unused = Bound {
+        quorum_reads: true,
+        ..free
+    };
+    assert!(nearest_states(unused, 100_000).depth > report.depth);
 }
 
 #[test]

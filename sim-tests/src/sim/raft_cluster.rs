@@ -3,7 +3,7 @@
 
 use super::nodes::{Key, Nodes, Program, eventually};
 use bytes::Bytes;
-use raft::replica::{Fatal, MemberChange, Options, ProposeError, ReplicaStatus};
+use raft::replica::{Confirmation, Fatal, MemberChange, Options, ProposeError, ReplicaStatus};
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine, Replica};
 use std::collections::BTreeMap;
@@ -136,6 +136,17 @@ impl Machine for RecordingMachine {
         }
         Ok(all.into())
     }
+}
+
+/// The commands in the answer to a read.
+fn commands_in(mut rest: &[u8]) -> Vec<Vec<u8>> {
+    let mut commands = Vec::new();
+    while let Some((length, tail)) = rest.split_first_chunk::<8>() {
+        let (command, tail) = tail.split_at(u64::from_be_bytes(*length) as usize);
+        commands.push(command.to_vec());
+        rest = tail;
+    }
+    commands
 }
 
 /// The running replicas, by node.
@@ -383,19 +394,15 @@ impl RaftCluster {
 
     /// A linearizable read of all commands on one node. `None`: refused, or no answer in time.
     pub async fn read(&self, node: u64, deadline: Duration) -> Option<Vec<Vec<u8>>> {
-        let all = self
-            .replica(node)?
-            .read(Bytes::new(), deadline)
-            .await
-            .ok()?;
-        let mut rest = &all[..];
-        let mut commands = Vec::new();
-        while let Some((length, tail)) = rest.split_first_chunk::<8>() {
-            let (command, tail) = tail.split_at(u64::from_be_bytes(*length) as usize);
-            commands.push(command.to_vec());
-            rest = tail;
-        }
-        Some(commands)
+        let all = self.replica(node)?.read(Bytes::new(), deadline).await;
+        Some(commands_in(&all.ok()?))
+    }
+
+    /// The same, but a leader may answer by its lease.
+    pub async fn read_leased(&self, node: u64, deadline: Duration) -> Option<Vec<Vec<u8>>> {
+        let replica = self.replica(node)?;
+        let all = replica.read_by(Bytes::new(), Confirmation::Lease, deadline);
+        Some(commands_in(&all.await.ok()?))
     }
 
     /// Every command that any node has applied so far, by index.

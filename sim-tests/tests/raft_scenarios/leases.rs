@@ -34,12 +34,15 @@ async fn distant_leader(c: &RaftCluster) -> u64 {
     steady_leader(c).await
 }
 
-/// The round trips of a read at `node`, right after a write that it must see.
+/// The round trips of a leased read at `node`, right after a write that it must see.
 async fn trips(c: &RaftCluster, node: u64) -> u128 {
     let written = command("seen", c.applied().len());
     c.agree(&written, LONG).await;
     let since = world::clock::now();
-    let all = c.read(node, LONG).await.expect("the group is healthy");
+    let all = c
+        .read_leased(node, LONG)
+        .await
+        .expect("the group is healthy");
     assert_eq!(all.last(), Some(&written));
     (since.elapsed() + ROUND_TRIP / 2).as_micros() / ROUND_TRIP.as_micros()
 }
@@ -65,11 +68,11 @@ async fn a_follower_of_three_reads_in_one_round_trip() {
 }
 
 #[simulated::test]
-async fn a_lease_saves_a_round_trip_until_it_is_switched_off() {
+async fn a_lease_saves_the_leader_a_round_trip_until_it_is_switched_off() {
     scenario(RaftOptions::of(5), |c| async move {
         c.set_leases(true);
         let leader = distant_leader(&c).await;
-        costs(&c, leader, 0, 1).await;
+        costs(&c, leader, 0, 2).await;
         c.set_leases(false);
         costs(&c, leader, 1, 2).await;
     })
@@ -85,7 +88,9 @@ async fn ten_readers_do_not_wait_for_each_others_rounds() {
             let c = c.clone();
             readers.push(world::sync::spawn(async move {
                 let since = world::clock::now();
-                c.read(leader, LONG).await.expect("the group is healthy");
+                c.read_leased(leader, LONG)
+                    .await
+                    .expect("the group is healthy");
                 since.elapsed()
             }));
             millis(1).await;
@@ -139,7 +144,7 @@ async fn write_until(c: RaftCluster, stop: Arc<AtomicBool>, written: Arc<AtomicU
 async fn read_until(c: RaftCluster, node: u64, stop: Arc<AtomicBool>, written: Arc<AtomicUsize>) {
     while !stop.load(Relaxed) {
         let before = written.load(Relaxed);
-        if let Some(all) = c.read(node, SHORT).await {
+        if let Some(all) = c.read_leased(node, SHORT).await {
             let seen = all.iter().filter(|command| **command == b"w").count();
             assert!(seen >= before, "node {node} read {seen} of {before} writes");
         }
@@ -287,7 +292,18 @@ async fn a_clock_outside_the_assumption_gives_a_stale_read() {
     scenario(RaftOptions::of(3), |c| async move {
         c.set_leases(true);
         let old = replaced_while_its_clock_stands(&c).await;
-        c.read(old, SHORT).await;
+        c.read_leased(old, SHORT).await;
+    })
+    .await;
+}
+
+/// In the same schedule, a read that has not chosen the lease waits for a quorum in vain.
+#[simulated::test]
+async fn a_clock_outside_the_assumption_makes_no_default_read_stale() {
+    scenario(RaftOptions::of(3), |c| async move {
+        c.set_leases(true);
+        let old = replaced_while_its_clock_stands(&c).await;
+        assert_eq!(c.read(old, SHORT).await, None);
     })
     .await;
 }
@@ -296,7 +312,7 @@ async fn a_clock_outside_the_assumption_gives_a_stale_read() {
 async fn without_leases_no_clock_gives_a_stale_read() {
     scenario(RaftOptions::of(3), |c| async move {
         let old = replaced_while_its_clock_stands(&c).await;
-        assert_eq!(c.read(old, SHORT).await, None);
+        assert_eq!(c.read_leased(old, SHORT).await, None);
     })
     .await;
 }
@@ -308,7 +324,7 @@ async fn a_suspension_of_the_machine_counts_against_the_lease() {
         c.set_leases(true);
         let old = replaced_while_its_clock_stands(&c).await;
         c.nodes.wake_after(c.key(old), 2 * LEASE_GRANT);
-        assert_eq!(c.read(old, SHORT).await, None);
+        assert_eq!(c.read_leased(old, SHORT).await, None);
     })
     .await;
 }

@@ -28,6 +28,17 @@ pub(crate) struct Query {
     pub(crate) reply: oneshot::Sender<Result<Bytes, ReadError>>,
     pub(crate) watch: Stopwatch,
     pub(crate) quorum: Quorum,
+    pub(crate) confirmation: Confirmation,
+}
+
+/// What may confirm for a read that the leader still leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Confirmation {
+    /// Only the answers of a quorum. No clock can make the read stale.
+    Quorum,
+    /// Also a lease, if this member leads and has one. A wrong clock can make the read stale, so no
+    /// write and no decision may depend on it.
+    Lease,
 }
 
 /// When a quorum confirms the leader for a linearizable read.
@@ -60,6 +71,7 @@ impl Query {
             reply,
             watch,
             quorum: Quorum::Before,
+            confirmation: Confirmation::Quorum,
         }
     }
 }

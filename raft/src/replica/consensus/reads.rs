@@ -5,14 +5,15 @@
 //! committed anything when the query came, so that index was a read index.
 
 use super::Consensus;
-use crate::replica::apply::events::{Apply, Assumed, Query, Quorum};
+use crate::replica::apply::events::{Apply, Assumed, Confirmation, Query, Quorum};
 use crate::replica::error::ReadError;
 use bytes::Bytes;
 use raft_protocol::{Input, ReadOutcome, ReadRefusal, Role};
 use world::{Event, observe};
 
 impl Consensus {
-    /// Asks the core for one read index for all reads of this turn.
+    /// Asks the core for one read index for all reads of this turn. A leader with leases asks for
+    /// those apart that may use one.
     pub(super) fn read(&mut self) {
         self.queries.retain(|q| !q.reply.is_closed());
         if self.queries.iter().any(is_deferred) {
@@ -28,12 +29,25 @@ impl Consensus {
         if self.leads_from.is_some_and(|noop| self.handed < noop) {
             world::mark!("read: asked of a leader before its term has committed anything");
         }
+        let mut queries = std::mem::take(&mut self.queries);
+        if self.leads_from.is_some() && self.shared.raft.uses_leases() {
+            let may_lease = |query: &mut Query| query.confirmation == Confirmation::Lease;
+            let leased = queries.extract_if(.., may_lease).collect();
+            self.ask_read_index(leased, Input::LeasedRead);
+        }
+        self.ask_read_index(queries, Input::Read);
+    }
+
+    /// Asks the core for one read index for these queries, if there are any.
+    fn ask_read_index(&mut self, queries: Vec<Query>, input: fn(u64) -> Input) {
+        if queries.is_empty() {
+            return;
+        }
         let id = self.next_read;
         self.next_read += 1;
-        let queries = std::mem::take(&mut self.queries);
         self.reads.insert(id, (queries, world::clock::now()));
         observe(self.shared.site, Event::Ask { read: id });
-        self.step(Input::Read(id));
+        self.step(input(id));
     }
 
     /// Sends the deferred queries of this turn to the apply task, if this member leads and has

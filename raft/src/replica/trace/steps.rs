@@ -53,7 +53,9 @@ impl StepTrace {
             self.withholds(core, options, input);
         }
         match input {
-            Input::Read(_) if LISTENING => self.reader = Some(self.site.node),
+            Input::Read(_) | Input::LeasedRead(_) if LISTENING => {
+                self.reader = Some(self.site.node)
+            }
             Input::Tick if LISTENING => self.tick(core, options),
             Input::Receive { from, message } if LISTENING => self.receives(core, *from, message),
             Input::Closed(leader) if LISTENING && core.facts().leader == Some(*leader) => {

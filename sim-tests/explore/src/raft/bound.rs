@@ -37,6 +37,8 @@ pub struct Bound {
     pub led: bool,
     /// Leaders ask for leases, and answer reads by them.
     pub leases: bool,
+    /// Reads wait for a quorum even if their leader has a lease.
+    pub quorum_reads: bool,
     /// Each clock advances alone. Leases assume that this does not happen.
     pub free_clocks: bool,
 }
@@ -73,6 +75,7 @@ impl Default for Bound {
             whole_appends: false,
             led: false,
             leases: false,
+            quorum_reads: false,
             free_clocks: false,
         }
     }

@@ -234,7 +234,10 @@ impl Local {
             }
             Event::Read => {
                 self.asked += 1;
-                let read = Input::Read(u64::from(self.asked));
+                let read = match bound.quorum_reads {
+                    true => Input::Read(u64::from(self.asked)),
+                    false => Input::LeasedRead(u64::from(self.asked)),
+                };
                 status.leader.is_some() && self.input(read, effect)
             }
             // A leader that is no voter any more hands over on its own account.

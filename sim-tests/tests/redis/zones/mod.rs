@@ -2,6 +2,7 @@
 
 mod deltas;
 mod followers;
+mod leases;
 mod links;
 mod pipelines;
 mod readers;

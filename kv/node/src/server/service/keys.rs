@@ -1,7 +1,7 @@
 //! Reads keys, and proposes the commands that write them.
 
 use super::KvService;
-use super::questions::{has_only_programs, needs_quorum};
+use super::questions::{has_only_programs, may_lease, needs_quorum};
 use crate::server::proposer::Unfit;
 use crate::server::served::Served;
 use crate::server::{clocks, measuring};
@@ -15,7 +15,7 @@ use kv_redis::level::LOGGED_CLOCKS;
 use kv_wire::api::Response;
 use kv_wire::step::Share;
 use raft::measure::{Kind, Limit, Operation, Stopwatch};
-use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
+use raft::replica::{Charge, Class, Confirmation, FullDisk, ProposeError, ReadError};
 use std::borrow::Cow;
 use std::time::Duration;
 use world::clock::{now, sleep, timeout, unix_ms};
@@ -92,12 +92,17 @@ impl KvService {
         }
         let clocks_term = self.shared.clocks_term();
         let replica = &self.replica;
+        let by = match replica.uses_leases() && may_lease(&query) {
+            true => Confirmation::Lease,
+            false => Confirmation::Quorum,
+        };
         let read = match has_only_programs(&query) {
             // Boxed, or the future of every read would be as large as this one.
             true => {
-                Box::pin(replica.read_optimistically(query, needs_quorum, deadline, watch)).await
+                Box::pin(replica.read_optimistically(query, needs_quorum, by, deadline, watch))
+                    .await
             }
-            false => replica.read_typed_timed(query, deadline, watch).await,
+            false => replica.read_typed_by(query, by, deadline, watch).await,
         };
         let reply = read.map_err(|error| self.unread(error))?;
         let level = self.shared.level();

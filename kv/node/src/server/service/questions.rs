@@ -6,12 +6,14 @@ use bytes::Bytes;
 use kv_machine::query::{Answer, Asked, Programs, Query};
 use kv_redis::{Deadline, Now};
 use kv_wire::api::Response;
+use kv_wire::program::EncodedProgram;
 use kv_wire::question::{MAX_QUESTIONS, Question, QuestionReply, Questions};
 use kv_wire::step::StepReply;
 use raft::measure::{Kind, Operation, Stopwatch};
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::unix_ms;
+use world::codec::decode;
 
 /// Runs the programs of other servers.
 pub(crate) trait Runner: Send + Sync {
@@ -26,6 +28,21 @@ pub(crate) trait Runner: Send + Sync {
 /// Whether a query has programs and nothing else. A leader runs those before it asks a quorum.
 pub(super) fn has_only_programs(query: &Query) -> bool {
     matches!(query, Query::Each(asked) if asked.programs.len() == asked.questions.questions.len())
+}
+
+/// Whether a query may be answered by a lease, because a stale answer would only be a stale reply
+/// to a client. The servers and `kvctl` act on the answers to other queries.
+pub(super) fn may_lease(query: &Query) -> bool {
+    let only_reads =
+        |program: &Bytes| decode::<EncodedProgram<'_>>(program).is_some_and(|it| it.only_reads());
+    let is_for_a_client = |question: &Question| match question {
+        Question::Read(..) => true,
+        // On a stale state a write may seem needless, and be acknowledged without an entry.
+        Question::Programs(programs) => programs.iter().all(only_reads),
+        // A pop, a transaction, or the writes of a script that lists keys may depend on these.
+        Question::Probe(..) | Question::ReadKeys(..) | Question::Scan(..) => false,
+    };
+    matches!(query, Query::Each(asked) if asked.questions.questions.iter().all(is_for_a_client))
 }
 
 /// Whether an answer to programs could show a client the state of a deposed leader. Outcomes with

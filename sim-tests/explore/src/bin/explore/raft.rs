@@ -56,6 +56,9 @@ pub struct Options {
     /// Leaders ask for leases, and answer reads by them
     #[arg(long)]
     leases: bool,
+    /// Reads wait for a quorum even if their leader has a lease
+    #[arg(long)]
+    quorum_reads: bool,
     /// Each clock advances alone, against what leases assume
     #[arg(long)]
     free_clocks: bool,
@@ -87,6 +90,7 @@ impl Options {
             whole_appends: self.whole_appends,
             led: self.led,
             leases: self.leases,
+            quorum_reads: self.quorum_reads,
             free_clocks: self.free_clocks,
         }
     }
