@@ -7,6 +7,8 @@ use world::observe::sink::hits;
 /// The zones of a client beside the leader of group 1, and beside a follower.
 const PLACES: [u64; 2] = [1, 3];
 const RENEWED: &str = "script: the lease is renewed in the background";
+const EXPIRE_FIELD: &str =
+    "redis.call('hset',KEYS[1],'f',1)return(redis.call('hexpire',KEYS[1],99,'fields',1,'f')[1])";
 const READ: &str = "return(redis.call('get',KEYS[1]))";
 
 /// Adds a job under a key that it does not name. It is as long as a script of BullMQ.
@@ -55,6 +57,8 @@ async fn a_script_takes_one_trip_beside_its_leader_also_after_a_pause() {
                 [1, 3],
             ),
             (format!("eval {READ} 1 {tag}id"), [1, 2]),
+            // No entry validates the time of a leader, so a quorum confirms it.
+            (format!("eval {EXPIRE_FIELD} 1 {tag}hash"), [2, 4]),
         ];
         for (place, zone) in PLACES.into_iter().enumerate() {
             let mut redis = client(zone).await;

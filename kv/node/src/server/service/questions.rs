@@ -49,14 +49,14 @@ pub(super) fn may_lease(query: &Query) -> bool {
 /// effects cannot: they count only if an entry finds all that the programs have read unchanged. And
 /// a program that was not executed is only sent again.
 pub(super) fn needs_quorum(answer: &Answer) -> bool {
-    let is_final = |reply: &QuestionReply| {
-        !matches!(
-            reply,
-            QuestionReply::Computed(_, Some(_))
-                | QuestionReply::Stopped(_)
-                | QuestionReply::NoSource
-                | QuestionReply::AskAlone
-        )
+    let is_final = |reply: &QuestionReply| match reply {
+        // The entry does not validate the time from which a script has computed a date. A deposed
+        // leader whose clocks have stood still would make a field expire early.
+        QuestionReply::Computed(_, Some(effects)) => {
+            effects.parts.values().any(|part| part.is_dated())
+        }
+        QuestionReply::Stopped(_) | QuestionReply::NoSource | QuestionReply::AskAlone => false,
+        _ => true,
     };
     match answer {
         Answer::Each(all) => all.iter().any(|(_, reply)| is_final(reply)),
