@@ -52,6 +52,8 @@ struct KeySearch<'a> {
     unnamed: &'a Claim,
     /// The keys of the last round, with the pages that were fetched for them.
     clean: Workspace<'static>,
+    /// How many keys the computation is expected to need in all, or 0 if that is not known.
+    expected_keys: usize,
     /// How many rounds have found further keys.
     searches: usize,
     /// The share of the keys that large transactions may have together.
@@ -147,7 +149,7 @@ impl KeySearch<'_> {
             self.blocks,
             txn_deadline,
         );
-        let keys = match execution.await? {
+        let mut keys = match execution.await? {
             ExecutionResult::MissingKeys(keys) => keys,
             ExecutionResult::Stale => return Ok(Round::Stale),
             ExecutionResult::Done(result, ..) => {
@@ -168,6 +170,20 @@ impl KeySearch<'_> {
                 return Ok(Round::Done(result, first_read));
             }
         };
+        // An execution records no key after it has missed a page. That page is fetched by now, so
+        // another execution may find the remaining keys, and save the read of a further round.
+        if count_keys(&self.claims) + keys.len() < self.expected_keys && self.clean.has_pages() {
+            let execution = cluster.run_job(
+                &mut self.clean,
+                &mut memory,
+                self.job,
+                self.blocks,
+                txn_deadline,
+            );
+            if let Ok(ExecutionResult::MissingKeys(more)) = execution.await {
+                keys.extend(more);
+            }
+        }
         let (shards, mut has_new) = (cluster.shards().await?, false);
         for key in keys {
             let claim = self.claims.entry(slot::shard(&key, shards));
@@ -270,6 +286,7 @@ impl Cluster {
                 claims,
                 unnamed: &unnamed,
                 clean: cluster.empty_workspace(),
+                expected_keys: 0,
                 searches: 0,
                 key_permits: None,
             };
@@ -318,6 +335,7 @@ impl Cluster {
                 claims: claims.clone(),
                 unnamed,
                 clean: self.empty_workspace(),
+                expected_keys: known + expected,
                 searches: 0,
                 key_permits: None,
             };

@@ -9,6 +9,7 @@
 use crate::job::Job;
 use bytes::Bytes;
 use kv_thresholds::Threshold;
+use kv_wire::slot::crc16;
 use kv_wire::txn::Claim;
 use lru::LruCache;
 use std::collections::BTreeSet;
@@ -35,7 +36,7 @@ pub(super) struct Plan {
     pub(super) keys: Vec<Bytes>,
     /// How many of `keys` the job names.
     named: usize,
-    /// How many keys the last job like this one has needed, and the job before it has not.
+    /// How many keys the last job like this one has needed that cannot be predicted.
     pub(super) varying_keys: usize,
     pub(super) bytes: usize,
     pub(super) last: Mutex<LastExecution>,
@@ -83,9 +84,37 @@ impl Plan {
 struct AccessPattern {
     /// The unnamed keys of the last execution. There is at least one.
     last: Vec<Bytes>,
-    /// The keys of `last` that the execution before it needed too. Only these are predicted: the
+    /// The keys of `last` that the execution before it needed too. These are predicted: the
     /// others may be made of an id or a time.
     steady: Vec<Bytes>,
+    /// The checksums of the first keys that the last execution named.
+    named: Vec<u16>,
+    /// What the last execution appended to its [new key](AccessPattern::new_key) to make keys of
+    /// `last`, as `job:7:lock` is made of `job:7`. Those keys are not in `steady`.
+    suffixes: Vec<Bytes>,
+}
+
+impl AccessPattern {
+    /// The only one of a job's named keys that the last execution has not named.
+    fn new_key<'a>(&self, named: &'a [Bytes]) -> Option<&'a Bytes> {
+        let mut new = named.iter().filter(|key| !self.named.contains(&crc16(key)));
+        new.next().filter(|_| new.next().is_none())
+    }
+
+    /// The keys that a job with these named keys is expected to make of its new key.
+    fn derived_keys(&self, named: &[Bytes]) -> Vec<Bytes> {
+        let Some(key) = self.new_key(named) else {
+            return Vec::new();
+        };
+        let (mut derived, mut bytes) = (Vec::new(), 0);
+        for suffix in &self.suffixes {
+            bytes += key.len() + suffix.len();
+            if bytes <= MAX_PATTERN_BYTES {
+                derived.push(Bytes::from([&key[..], &suffix[..]].concat()));
+            }
+        }
+        derived
+    }
 }
 
 /// What a server has learned about scripts.
@@ -113,11 +142,13 @@ impl LearnedPatterns {
         let mut keys = Vec::from_iter(claims.flat_map(|claim| claim.keys.into_keys()));
         let (named, mut varying_keys) = (keys.len(), 0);
         if let Some(pattern_id) = job.pattern_id().filter(|_| named <= FEW_KEYS)
-            && let Some(AccessPattern { last, steady }) = lock(&self.patterns).get(&pattern_id)
+            && let Some(pattern) = lock(&self.patterns).get(&pattern_id)
         {
-            let learned = Vec::from_iter(steady.iter().filter(|key| !keys.contains(key)).cloned());
+            let (steady, derived) = (&pattern.steady, pattern.derived_keys(&keys));
+            let predicted = steady.iter().chain(&derived);
+            let learned = Vec::from_iter(predicted.filter(|key| !keys.contains(key)).cloned());
             keys.extend(learned);
-            varying_keys = last.len() - steady.len();
+            varying_keys = (pattern.last.len()).saturating_sub(steady.len() + derived.len());
         }
         Arc::new(Plan {
             keys,
@@ -154,11 +185,24 @@ impl LearnedPatterns {
         let last = last.take(MAX_PATTERN_KEYS).take_while(fits);
         let last: Vec<Bytes> = last.map(|key| Bytes::copy_from_slice(key)).collect();
         let (mut steady, mut patterns) = (last.clone(), lock(&self.patterns));
+        let (named, mut suffixes) = (&plan.keys[..plan.named], Vec::new());
         if let Some(before) = patterns.pop(&pattern_id) {
             steady.retain(|key| before.last.binary_search(key).is_ok());
+            if let Some(new) = before.new_key(named) {
+                steady.retain(|key| !key.starts_with(&new[..]));
+                let derived = last.iter().filter(|key| key.starts_with(&new[..]));
+                suffixes.extend(derived.map(|key| key.slice(new.len()..)));
+            }
         }
         if !last.is_empty() {
-            patterns.put(pattern_id, AccessPattern { last, steady });
+            let named = named.iter().take(MAX_PATTERN_KEYS);
+            let pattern = AccessPattern {
+                last,
+                steady,
+                named: named.map(|key| crc16(key)).collect(),
+                suffixes,
+            };
+            patterns.put(pattern_id, pattern);
         }
     }
 

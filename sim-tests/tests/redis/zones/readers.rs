@@ -11,8 +11,8 @@ const LOOKUP: &str = "return(redis.call('get',ARGV[2]..redis.call('hget',KEYS[1]
 /// The sum of a declared and an undeclared key. It fails unless that is 0.
 const BALANCE: &str = "assert(redis.call('get',KEYS[1])+redis.call('get',ARGV[1])==0)return(0)";
 
-/// Finishes a job and takes the next from a list, as BullMQ does. The keys of the jobs are not
-/// declared, and the first of them decide whether the script goes on.
+/// Finishes a job and takes the next from a list, as BullMQ for Node.js does. Of the jobs' keys
+/// only one is declared, and an undeclared one decides whether the script goes on.
 const NEXT_JOB: &str = "local\tlock=ARGV[1]..ARGV[2]..':lock'\t\
     if(not(redis.call('get',lock)))then\treturn(-2)end\t\
     redis.call('del',lock)redis.call('hset',KEYS[4],'finished',1)\
@@ -22,6 +22,22 @@ const NEXT_JOB: &str = "local\tlock=ARGV[1]..ARGV[2]..':lock'\t\
     redis.call('set',ARGV[1]..id..':lock',1,'px',30000)\
     redis.call('hincrby',ARGV[1]..id,'attempts',1)\
     return(tonumber(id))";
+
+/// BullMQ's `moveToActive`. It needs a page of the stream between its two undeclared keys.
+const TAKE_JOB: &str = "local\tid=redis.call('rpoplpush',KEYS[1],KEYS[2])\
+    redis.call('set',ARGV[1]..id..':lock',1,'px',30000)\
+    redis.call('xadd',KEYS[3],'*','active',('x'):rep(250))\
+    redis.call('hincrby',ARGV[1]..id,'attempts',1)\
+    return(tonumber(id))";
+
+/// BullMQ's `moveToFinished` as Python calls it, which takes no next job. Its undeclared keys are
+/// made of the declared key of the job.
+const FINISH_JOB: &str = "if(redis.call('scard',KEYS[4]..':dependencies')~=0)then\treturn(-4)end\t\
+    if(not(redis.call('get',KEYS[4]..':lock')))then\treturn(-2)end\t\
+    redis.call('del',KEYS[4]..':lock')redis.call('hset',KEYS[4],'finished',1)\
+    redis.call('lrem',KEYS[2],-1,ARGV[1])\
+    redis.call('xadd',KEYS[3],'*','finished',('x'):rep(250))\
+    return(0)";
 
 #[simulated::test]
 async fn a_script_that_only_reads_across_groups_writes_no_entry() {
@@ -238,6 +254,35 @@ async fn a_job_of_a_queue_without_a_tag_takes_few_round_trips() {
             };
             let spent = trips(backlog).await;
             assert!(spent <= 10 * most, "{spent} for 10 jobs in zone {zone}");
+        }
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn a_job_that_one_script_takes_and_another_finishes_takes_few_round_trips() {
+    across(2, |zones| async move {
+        zones.lead(2, 1).await;
+        let (one, two) = (tags(&zones, 1).await, tags(&zones, 2).await);
+        for (zone, most) in [(1, 10), (3, 16)] {
+            let (mut redis, prefix) = (client(zone).await, format!("queue{zone}:"));
+            let keys = [&one[0], &two[0], &two[1]].map(|tag| format!("{tag}{prefix}"));
+            let jobs = String::from_iter((1..=30).map(|id| format!(" {id}")));
+            ask(&mut redis, &format!("lpush {}{jobs}", keys[0])).await;
+            let (keys, mut spent) = (keys.join(" "), 0);
+            // In the first pass the server learns the scripts, and the stream gets pages.
+            for ids in [1..16, 16..26] {
+                let backlog = async {
+                    for id in ids {
+                        let take = format!("eval {TAKE_JOB} 3 {keys} {prefix}");
+                        assert_eq!(ask(&mut redis, &take).await, Reply::Integer(id));
+                        let finish = format!("eval {FINISH_JOB} 4 {keys} {prefix}{id} {id}");
+                        assert_eq!(ask(&mut redis, &finish).await, Reply::Integer(0));
+                    }
+                };
+                spent = trips(backlog).await;
+            }
+            assert!(spent / 10 <= most, "{spent} for 10 jobs in zone {zone}");
         }
     })
     .await;
