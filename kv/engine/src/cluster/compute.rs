@@ -148,6 +148,7 @@ impl Cluster {
         txn_deadline: &TxnDeadline,
     ) -> Result<ExecutionResult, Failure> {
         let (mut fetched, mut heavy_permit) = (0, None);
+        let mut missed_calls = Vec::new();
         // A large write of short strings cannot miss any page, so one execution is enough. It takes
         // the keys out of the clean workspace, which saves a second copy of them.
         let runs_once = !blocks && are_many(clean.key_states().count()) && !clean.has_pages();
@@ -172,15 +173,22 @@ impl Cluster {
             }
             clean.is_long = txn_deadline.is_long();
             clean.heap = (!runs_once).then(|| memory.heap());
-            let mut workspace = match runs_once {
-                true => clean.clone_moving_keys(),
-                false => clean.clone(),
-            };
-            let job = job.clone();
-            let run = move || (job(&mut workspace), workspace);
-            let (result, workspace) = match blocks || is_heavy {
-                true => self.on_a_thread(run, txn_deadline.long_deadline()).await?,
-                false => run(),
+            let repeated = clean.repeat_calls(&std::mem::take(&mut missed_calls));
+            let (result, mut workspace) = match repeated {
+                // This workspace misses pages, so the empty result is never returned.
+                Some(workspace) => (Box::new(()) as ErasedResult, workspace),
+                None => {
+                    let mut workspace = match runs_once {
+                        true => clean.clone_moving_keys(),
+                        false => clean.clone(),
+                    };
+                    let job = job.clone();
+                    let run = move || (job(&mut workspace), workspace);
+                    match blocks || is_heavy {
+                        true => self.on_a_thread(run, txn_deadline.long_deadline()).await?,
+                        false => run(),
+                    }
+                }
             };
             txn_deadline.progress();
             // A command needed more memory than it was allowed, so this execution is void.
@@ -225,6 +233,7 @@ impl Cluster {
             if keys.as_ref().is_some_and(|keys| are_many(keys.len())) {
                 txn_deadline.lengthen().await;
             }
+            missed_calls = workspace.take_missed_calls();
             drop((result, workspace));
             let max_fetched = clean.capacity.fetched();
             memory

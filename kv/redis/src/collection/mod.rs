@@ -86,7 +86,7 @@ impl<'a> Collection<'a> {
         let pages = Rc::new(Pages::new(db, key.clone()));
         let prefix = match kind {
             Kind::String | Kind::List | Kind::Json => 0,
-            Kind::Hash | Kind::Set | Kind::SortedSet => table::HASH,
+            Kind::Hash | Kind::Set | Kind::SortedSet => tree::HASH,
             Kind::Stream => size_of::<stream::Id>(),
         };
         Collection {

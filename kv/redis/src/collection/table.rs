@@ -6,12 +6,9 @@
 
 use super::codec::{Reader, put_bytes};
 use super::db::CommandResult;
-use super::tree::Tree;
+use super::tree::{HASH, Tree};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
-
-/// Bytes of the hash.
-pub(super) const HASH: usize = 6;
 
 /// Bits of a cursor. It fits a signed integer of 32 bits, and the 14 digits that Lua prints.
 pub(crate) const CURSOR_BITS: u32 = 31;

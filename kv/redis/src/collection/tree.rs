@@ -15,8 +15,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 pub(super) const MAX_HEIGHT: u64 = 24;
+/// Bytes of the hash with which each item of a table of names begins.
+pub(super) const HASH: usize = 6;
 /// Items whose removal finds its pages one after the other.
 const FEW: u64 = 4;
+/// A name is likely to belong behind the last item of a leaf if its hash is within so many average
+/// distances between items of the next leaf. This covers 95% of the names that do.
+const NEAR_ITEMS: u64 = 3;
 /// The work of handing an item to a command, which makes a reply of it.
 pub(crate) const ITEM_WORK: u64 = 512;
 
@@ -154,13 +159,39 @@ impl<'a> Tree<'a> {
             let Some((at, child)) = self.last_below(&node, height, within.start, probe)? else {
                 return Ok(within.start);
             };
-            (within, node) = (at..at + child.count, self.pages.read(child.page)?);
+            let page = self.pages.read(child.page);
+            if page.is_err()
+                && height == 1
+                && let Some(next) = self.leaf_to_read_ahead(&node, child, probe)
+            {
+                // The read only records the page as missing. The command fails anyway.
+                let _ = self.pages.read(next);
+            }
+            (within, node) = (at..at + child.count, page?);
         }
         let rank = self
             .last_below(&node, 0, within.start, probe)?
             .map_or(within.start, |(at, _)| at + 1);
         self.searched.set(Some((within, node)));
         Ok(rank.min(self.len))
+    }
+
+    /// The page behind a `leaf` that a coordinator lacks, if a write will probably need that too. A
+    /// name that belongs behind the last item of a leaf goes into the next one. Among some dozen
+    /// names there is usually such a one, which would cost a further fetch and execution.
+    #[cold]
+    fn leaf_to_read_ahead(&self, parent: &[u8], leaf: Cell<'_>, probe: &[u8]) -> Option<u64> {
+        // Only hashes of names are spread evenly.
+        if self.prefix != HASH || !self.pages.db.is_copy() {
+            return None;
+        }
+        let mut rest = cells(parent).skip_while(|cell| cell.page != leaf.page);
+        let next = rest.nth(1)?;
+        let number = |hash: &[u8]| hash.first_chunk().copied().map(u32::from_be_bytes);
+        let end = number(next.text)?;
+        let width = u64::from(end.saturating_sub(number(leaf.text)?));
+        let distance = u64::from(end.saturating_sub(number(probe)?));
+        (distance.saturating_mul(leaf.count) <= NEAR_ITEMS * width).then_some(next.page)
     }
 
     /// The last cell whose first item is less than `probe`, behind that item's position. The node

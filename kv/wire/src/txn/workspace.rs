@@ -217,6 +217,8 @@ pub struct Workspace<'a> {
     has_just_missed_page: bool,
     /// How many commands the current write has called since its first made-up reply, if it has one.
     speculative_calls: Option<u32>,
+    /// The first commands of scripts that have missed a page, for [`Workspace::repeat_calls`].
+    missed_calls: Vec<kv_redis::Op>,
     /// Some write of this execution has had a made-up reply.
     has_speculated: bool,
     /// The keys were read without locks, so their TTLs count from their groups' last log entries.

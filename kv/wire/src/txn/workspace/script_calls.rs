@@ -15,6 +15,13 @@ use kv_thresholds::Threshold;
 
 /// Most commands of a script after its first made-up reply, which may have begun an endless loop.
 const MAX_SPECULATIVE_CALLS: u32 = 4096;
+/// Fewest commands that are repeated without their script. With fewer that saves little, and the
+/// script itself may find further pages for the same round trip.
+const MIN_REPEATED_CALLS: usize = 16;
+/// Most commands that are kept to be repeated.
+const MAX_REPEATED_CALLS: usize = 512;
+/// Most bytes of a command that is kept to be repeated.
+const MAX_REPEATED_BYTES: usize = 1 << 10;
 
 impl Workspace<'_> {
     /// Executes one command of a script.
@@ -39,12 +46,43 @@ impl Workspace<'_> {
             Err(_) if self.has_just_missed_page && !self.has_source() && self.may_speculate() => {
                 self.speculative_calls.get_or_insert(0);
                 self.has_speculated = true;
+                if self.missed_calls.len() < MAX_REPEATED_CALLS && op.bytes() <= MAX_REPEATED_BYTES
+                {
+                    self.missed_calls.push(op.clone());
+                }
                 let mut empty = Workspace::new(self.level);
                 (empty.now, empty.heap) = (self.now, self.heap);
                 op.execute(&mut empty)
             }
             result => result,
         }
+    }
+
+    /// Takes the commands that have missed a page in this execution.
+    pub fn take_missed_calls(&mut self) -> Vec<Op> {
+        std::mem::take(&mut self.missed_calls)
+    }
+
+    /// Repeats the commands that have missed pages, on a copy of this clean workspace, which has
+    /// those pages by now. That finds the next level of a deep tree for much less than an execution
+    /// of the script costs.
+    ///
+    /// The copy is returned only if it misses pages, and nothing else. With `None` the script has
+    /// to be executed, which is so as soon as the first command has all its pages.
+    #[inline(never)]
+    pub fn repeat_calls(&self, calls: &[Op]) -> Option<Self> {
+        if calls.len() < MIN_REPEATED_CALLS || self.is_heavy {
+            return None;
+        }
+        let mut copy = self.clone();
+        (copy.speculative_calls, copy.has_speculated) = (Some(0), true);
+        for op in calls {
+            let _ = op.execute(&mut copy);
+            if !copy.has_missing_pages() || !copy.missing_keys.is_empty() || copy.work == 0 {
+                return None;
+            }
+        }
+        Some(copy)
     }
 
     /// Whether the current write has had a made-up reply. Nothing that it does from then on may
@@ -126,6 +164,24 @@ mod tests {
             panic!("only pages are missing");
         };
         assert_eq!(requests[0].1.numbers, [1, 3, 5]);
+    }
+
+    #[test]
+    fn many_calls_are_repeated_without_their_script_while_the_first_misses_a_page() {
+        let mut clean = with_a_long_string(8);
+        let mut workspace = clean.clone();
+        for number in 0..MIN_REPEATED_CALLS {
+            assert!(workspace.run_for_script(&read_block(number % 2)).is_ok());
+        }
+        let calls = workspace.take_missed_calls();
+        assert!(clean.repeat_calls(&calls[1..]).is_none());
+        let repeated = clean.repeat_calls(&calls).expect("no block is fetched");
+        assert_eq!(repeated.missing_data(), workspace.missing_data());
+
+        let block = Bytes::from(vec![0; Threshold::StringBlock.get()]);
+        let requests = repeated.missing_page_requests();
+        clean.supply(&requests[0].1, vec![(0, block.clone()), (1, block)]);
+        assert!(clean.repeat_calls(&calls).is_none());
     }
 
     #[test]
