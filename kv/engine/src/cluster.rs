@@ -302,6 +302,11 @@ impl Cluster {
         self.inner.router.latency.needed()
     }
 
+    /// The time of the quickest recent commit in any group. `None` before the first.
+    pub(crate) fn least_commit_time(&self) -> Option<Duration> {
+        self.inner.router.least_latency.get()
+    }
+
     /// The client of the controllers.
     pub fn ctrlers(&self) -> &ctrler_client::Client {
         self.inner.router.ctrlers()

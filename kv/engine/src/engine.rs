@@ -42,6 +42,7 @@ pub use read::Read;
 pub use reads::Reads;
 pub use sent::{BurstResult, BurstResults, SentBurst};
 // A `TentativeWrite` takes effect only if there is memory for its reply.
+pub use spread::load::LoadShare;
 pub use writes::{TentativeWrite, Write, Writes};
 
 use crate::cluster::Cluster;

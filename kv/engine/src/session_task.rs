@@ -13,6 +13,7 @@ use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_wire::api::Request;
+use kv_wire::step::StepReply;
 use raft_api::Seq;
 use std::future::Future;
 use std::sync::{Arc, Mutex};
@@ -266,6 +267,11 @@ impl<P: Payload> SessionTask<P> {
             Call::Write(attempt, sent) => {
                 if P::TAKES_ONE_ENTRY && !matches!(answer, Answer::RouteError(_)) {
                     self.router.latency.note(sent.elapsed());
+                }
+                // A leader may give other answers without an entry.
+                if let Answer::StepReply(StepReply::Shared(_) | StepReply::GrantedAll(..)) = answer
+                {
+                    self.router.least_latency.note(sent.elapsed());
                 }
                 self.session.answer(attempt, answer)
             }

@@ -9,6 +9,7 @@ use super::burst::RunSize;
 use super::port::Port;
 use super::sent::{failures, which_read};
 use super::shape::shows_version;
+use super::spread::load::LoadShare;
 use super::{Context, Work};
 use crate::failure::Failure;
 use crate::in_doubt::InDoubtWrite;
@@ -18,7 +19,6 @@ use crate::timeouts::{StepDeadline, WaitTarget};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
 use kv_redis::level::COUNTED_COPIES;
-use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::slot;
 use kv_wire::step::{AtomicWrite, Share, WriteResult, lone_read};
@@ -92,13 +92,15 @@ impl Context<'_> {
     }
 
     /// Finds the first of consecutive commands that gain by going together. A read is given as its
-    /// one operation. Without `may_transact`, only an entry is considered.
+    /// one operation. Without `may_transact`, only an entry is considered. The caller keeps `share`
+    /// until all its commands have ended.
     ///
     /// `None`: the first command has to take its usual route, as do those on hot keys.
     pub fn plan_mixed<'c>(
         self,
         commands: impl Iterator<Item = Cow<'c, [Op]>>,
         may_transact: bool,
+        share: &mut LoadShare,
     ) -> Option<Mixed> {
         // The commands would overtake an earlier write whose outcome is unknown.
         let shards = self.known_shards().filter(|_| self.is_settled())?;
@@ -119,7 +121,7 @@ impl Context<'_> {
             })
         };
         let mut located: Vec<Located<'c>> = commands.map_while(locate).collect();
-        let in_transaction = may_transact.then(|| self.for_transaction(&located, shards));
+        let in_transaction = may_transact.then(|| self.for_transaction(&located, shards, share));
         let (count, address, step_deadline) = match in_transaction.flatten() {
             Some((count, step_deadline)) => (count, None, step_deadline),
             None => {
@@ -150,6 +152,7 @@ impl Context<'_> {
         self,
         commands: &[Located<'_>],
         shards: u32,
+        share: &mut LoadShare,
     ) -> Option<(usize, StepDeadline)> {
         let silent = self.engine.spread.silent_groups();
         let is_silent = |key: &bytes::Bytes| {
@@ -160,9 +163,13 @@ impl Context<'_> {
             silent.is_empty() || !command.ops.iter().flat_map(Op::key_list).any(is_silent)
         };
         let commands = &commands[..commands.iter().take_while(is_reachable).count()];
+        let (requests, load) = (count_requests(commands), &self.engine.spread.load);
+        if requests > 1 {
+            load.count(share, commands.len());
+        }
         let gains = self.caller.port == Port::Proxy
             && commands.iter().any(|command| command.kind != Kind::Read)
-            && count_requests(commands) > Threshold::FewRuns.get();
+            && load.favours_transaction(requests, self.engine.cluster.least_commit_time());
         let step_deadline = gains
             .then(|| self.step_deadline(WaitTarget::AllGroups))?
             .ok()?;

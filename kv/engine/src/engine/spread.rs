@@ -10,6 +10,7 @@
 //! Clients that send their next pipeline at once would then form two crowds, of which each waits
 //! for the other. So after a transaction, the next one briefly waits for its clients to return.
 
+pub(super) mod load;
 mod transaction;
 
 use crate::cluster::Cluster;
@@ -139,6 +140,7 @@ impl State {
 pub(super) struct SpreadPipelines {
     /// The cluster, with the timeout of a command.
     cluster: Cluster,
+    pub(super) load: load::SpreadLoad,
     state: Mutex<State>,
     /// Notified when a pipeline is added, or a transaction ends.
     changed: Notify,
@@ -148,6 +150,7 @@ impl SpreadPipelines {
     pub(super) fn new(cluster: Cluster) -> Arc<SpreadPipelines> {
         Arc::new(SpreadPipelines {
             cluster,
+            load: Default::default(),
             state: Mutex::default(),
             changed: Notify::new(),
         })

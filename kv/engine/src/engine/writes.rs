@@ -8,6 +8,7 @@
 
 use super::mixed::outcomes_of;
 use super::port::Port;
+use super::spread::load::LoadShare;
 use super::{Context, Work};
 use crate::cluster::{Cluster, ReplyFits};
 use crate::failure::Failure;
@@ -382,7 +383,8 @@ impl WriteTask<'_> {
             .remaining
             .iter()
             .map(|write| Cow::Borrowed(&write.0[..]));
-        let Some(mixed) = self.context.plan_mixed(writes, true) else {
+        let mut share = LoadShare::default();
+        let Some(mixed) = self.context.plan_mixed(writes, true, &mut share) else {
             return;
         };
         let progress = mixed.execute(self.context).await;

@@ -1,6 +1,9 @@
 //! Estimates how long a write will take, from the slowest recent round trip. Session tasks feed the
 //! estimate. A write with less time left is refused before it is sent, rather than ending with an
 //! unknown outcome.
+//!
+//! The quickest recent commit is about what the network and the disks take without any queue. It
+//! tells what a further round trip costs a pipeline.
 
 use std::sync::Mutex;
 use world::clock::{Duration, Instant, now};
@@ -15,6 +18,43 @@ const ROUND_TRIPS: u32 = 4;
 /// The slowest recent round trip, and when it was recorded.
 #[derive(Default)]
 pub(crate) struct WriteLatency(Mutex<Option<(Duration, Instant)>>);
+
+/// The time of the quickest recent commit.
+#[derive(Default)]
+pub(crate) struct LeastLatency(Mutex<Option<Period>>);
+
+/// The commits of one period of [`MEMORY`].
+struct Period {
+    began: Instant,
+    least: Duration,
+    /// The least time of the period before it, if that has only just ended.
+    earlier: Duration,
+}
+
+impl LeastLatency {
+    /// Records the round trip of a request that has become a log entry.
+    pub(crate) fn note(&self, round_trip: Duration) {
+        let (mut last, now) = (lock(&self.0), now());
+        match &mut *last {
+            Some(period) if now < period.began + MEMORY => {
+                period.least = period.least.min(round_trip)
+            }
+            _ => {
+                let adjacent = last.take().filter(|period| now < period.began + 2 * MEMORY);
+                *last = Some(Period {
+                    began: now,
+                    least: round_trip,
+                    earlier: adjacent.map_or(Duration::MAX, |period| period.least),
+                });
+            }
+        }
+    }
+
+    /// `None` before the first commit.
+    pub(crate) fn get(&self) -> Option<Duration> {
+        (lock(&self.0).as_ref()).map(|period| period.least.min(period.earlier))
+    }
+}
 
 /// The peak, reduced linearly with its age.
 fn decayed(peak: Option<(Duration, Instant)>) -> Duration {

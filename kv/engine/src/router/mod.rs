@@ -68,6 +68,7 @@ pub struct Router {
     /// known.
     changed: Notify,
     pub(crate) latency: latency::WriteLatency,
+    pub(crate) least_latency: latency::LeastLatency,
 }
 
 #[derive(Default)]
@@ -140,6 +141,7 @@ impl Router {
             state: Mutex::default(),
             changed: Notify::new(),
             latency: Default::default(),
+            least_latency: Default::default(),
         })
     }
 

@@ -153,6 +153,7 @@ async fn a_shard_moves_a_mebibyte_in_each_round_trip() {
 async fn a_move_leaves_no_long_queue_for_the_new_owners_writers() {
     across(2, |zones| async move {
         let key = tags(&zones, 2).await.remove(0);
+        zones.set_round_trip(Duration::from_millis(20));
         // So the rows arrive much faster than they can be committed.
         zones.lead(1, 2).await;
         let address = redis_address(RedisPort::Proxy, 2, 2);

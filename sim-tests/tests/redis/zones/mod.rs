@@ -47,9 +47,10 @@ async fn tags(zones: &Zones, group: u64) -> Vec<String> {
     shards.map(|(shard, _)| tag(shard)).collect()
 }
 
-/// The time of some work in round trips, rounded to the nearest.
+/// The time of some work in whole round trips. The rest is that of syncs, and of messages within
+/// zones.
 async fn trips(work: impl Future) -> u64 {
     let began = now();
     work.await;
-    began.elapsed().div_duration_f64(ROUND_TRIP).round() as u64
+    began.elapsed().div_duration_f64(ROUND_TRIP) as u64
 }

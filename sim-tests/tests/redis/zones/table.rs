@@ -69,10 +69,10 @@ async fn commands_and_pipelines_cost_the_round_trips_of_the_manual() {
             row("GET of another group", format!("get {b}"), [1, 1]),
             row("SET", format!("set {a} 1"), [1, 2]),
             row("5 × (SET, GET)", each(&near, "set ? 1;get ?"), [1, 2]),
-            row("10 GETs, two groups", each(&both, "get ?"), [4, 4]),
+            row("10 GETs, two groups", each(&both, "get ?"), [2, 2]),
             row("10 SETs, two groups", each(&both, "set ? 1"), [4, 6]),
             row("mixed, two groups", each(&both, "set ? 1;get ?"), [4, 6]),
-            row("MGET, two groups", format!("mget {a} {b}"), [4, 4]),
+            row("MGET, two groups", format!("mget {a} {b}"), [2, 2]),
             row(
                 "MULTI, two groups",
                 format!("multi;incr {a};incr {b};exec"),
@@ -105,9 +105,9 @@ async fn scripts_cost_the_round_trips_of_the_manual() {
         let rows = [
             row("a script that writes", format!("{write} 1 {a}"), [1, 3]),
             row("a script that reads", format!("{read} 1 {a}"), [1, 2]),
-            row("FCALL", format!("fcall count 1 {a}"), [3, 4]),
+            row("FCALL", format!("fcall count 1 {a}"), [2, 3]),
             row("writes, two groups", format!("{write} 2 {a} {b}"), [4, 6]),
-            row("reads, two groups", format!("{read} 2 {a} {b}"), [4, 4]),
+            row("reads, two groups", format!("{read} 2 {a} {b}"), [2, 2]),
         ];
         check(&zones, &rows).await;
     })

@@ -110,8 +110,13 @@ async fn on_the_cluster_port_a_watched_read_is_redirected_and_needs_no_controlle
         let address = redis_address(RedisPort::Cluster, 1, 2);
         let mut follower = Connection::open(&address).await.expect("the port is open");
         let read = "watch k;multi;strlen k;exec";
-        let reply = ask(&mut follower, &format!("readonly;{read}")).await;
-        let is_moved = matches!(&reply, Reply::Error(text) if text.starts_with("MOVED"));
+        let lines = commands(&format!("readonly;{read}"));
+        let reply = follower
+            .exchange(&lines, Duration::from_secs(60))
+            .await
+            .pop();
+        let is_moved =
+            matches!(&reply, Some(Err(Failure::Refused(text))) if text.starts_with("MOVED"));
         assert!(is_moved, "{reply:?}");
 
         zones.cluster.kill_group(0);

@@ -6,8 +6,8 @@ use super::piped::{Slot, write_completion};
 use super::{ClientState, Completion, Phase};
 use crate::redis::command_context::{Outcomes, PriorAttempt};
 use bytes::Bytes;
-use kv_engine::Progress;
 use kv_engine::route::RetryReason;
+use kv_engine::{LoadShare, Progress};
 use kv_redis::Read;
 use kv_thresholds::Threshold;
 use kv_wire::api::Op;
@@ -136,6 +136,7 @@ impl ClientState {
     pub(in crate::redis) fn mix_some(
         &self,
         queue: &mut VecDeque<Slot>,
+        share: &mut LoadShare,
     ) -> Option<BoxFuture<MixedEnd>> {
         let prior = *prior_attempt(queue.front_mut()?)?;
         let prior = prior.filter(|prior| prior.retry_reason.is_some());
@@ -165,7 +166,7 @@ impl ClientState {
         let context = self.context().after_attempt(prior);
         let may_transact = mixing.unshared_until.is_none_or(|until| until <= at);
         let together = queue.range(..count).flat_map(commands);
-        let mixed = context.engine().plan_mixed(together, may_transact)?;
+        let mixed = context.engine().plan_mixed(together, may_transact, share)?;
         // The replies wait for the invalidations of the keys that are written.
         let tracking = &self.port.shared.tracking;
         let echo = (tracking.is_used()).then(|| (tracking.clone(), mixed.commands().to_vec()));

@@ -12,6 +12,7 @@ use crate::redis::client_state::{
 use crate::redis::command_context::PriorAttempt;
 use crate::redis::scripts::Pipeline;
 use futures_util::FutureExt;
+use kv_engine::LoadShare;
 use kv_redis::Read;
 use kv_thresholds::Threshold;
 use std::collections::VecDeque;
@@ -39,6 +40,8 @@ pub(super) struct PendingCommands {
     queue: VecDeque<Slot>,
     /// What is running may give commands back, which then precede those of `queue`.
     may_give_back: bool,
+    /// What these commands add to the load of the pipelines that keep changing their group.
+    load: LoadShare,
 }
 
 /// The future of one command, or of several that are executed together. The last three may execute
@@ -136,7 +139,7 @@ impl PendingCommands {
         }
         let is_keyed = matches!(self.queue[0], Slot::Write(_) | Slot::Reads(_));
         let mixed = (is_keyed && self.queue.len() > 1 && may_write())
-            .then(|| client.mix_some(&mut self.queue));
+            .then(|| client.mix_some(&mut self.queue, &mut self.load));
         let work = match mixed.flatten() {
             Some(mixed) => RunningWork::Mixed(mixed),
             None => match self.queue.pop_front() {
@@ -193,6 +196,9 @@ impl PendingCommands {
                 _ if self.start_next(client, completed, awaits_repeat) => {}
                 _ => break,
             }
+        }
+        if self.is_empty() {
+            self.load = LoadShare::default();
         }
         // These replies may have to wait for a slow client. Record when they were ready, so that
         // this wait does not count as latency, and charge their memory.
