@@ -121,6 +121,8 @@ pub const NEAR_READS: u32 = 6;
 pub const POP_RETURNS: u32 = 6;
 /// Leaders know numbered polls of their queues, jobs with ages, and waits for a time of day.
 pub const REFINED_WAITS: u32 = 6;
+/// `GETEX` with the deadline that its key has is a change, and is announced as one.
+pub const REPEATED_DEADLINES: u32 = 6;
 /// The cursors of `HSCAN`, `SSCAN` and `ZSCAN` fit a signed integer of 32 bits.
 pub const SHORT_CURSORS: u32 = 6;
 /// The new owner of a shard has several requests for rows under way.

@@ -336,6 +336,29 @@ async fn the_messages_of_a_staged_transaction_keep_their_order() {
     .await;
 }
 
+/// The script calls `TIME` to take locks. Its only shard is that of the channels.
+#[simulated::test]
+async fn a_message_does_not_overtake_those_that_a_primary_shard_has_staged() {
+    kv_thresholds::Threshold::SliceBytes.lower(64);
+    counts::on(1, |_| async move {
+        let (mut redis, mut subscriber) = (proxy(1).await, proxy(1).await);
+        ask(&mut subscriber, "psubscribe *").await;
+        let script = "redis.call('time')for\tn=1,200\tdo\tredis.call('publish','a',n)end";
+        pipe(
+            &mut redis,
+            &format!("publish b 0;eval {script} 0;publish b 201"),
+        )
+        .await;
+        for n in 0..=201 {
+            match subscriber.reply().await.expect("a message") {
+                Reply::Array(parts) => assert_eq!(number(&parts[3]), n),
+                other => panic!("{other:?}"),
+            }
+        }
+    })
+    .await;
+}
+
 #[simulated::test]
 async fn a_confirmation_does_not_overtake_an_acknowledged_message() {
     counts::on(2, |_| async move {

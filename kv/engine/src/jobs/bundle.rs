@@ -196,7 +196,7 @@ pub(super) fn run(
     for (report, bundle) in reports.iter_mut().zip(bundles) {
         if bundle.seq.is_some() && report.has_done() {
             // The sender will wait until the batch's Pub/Sub messages have reached these channels.
-            report.channels = channels(workspace.parts(), leader_shard);
+            report.channels = channels(workspace.parts(), Some(leader_shard));
             workspace.receipts.extend(bundle.receipt(report));
         }
     }

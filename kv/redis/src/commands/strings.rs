@@ -7,6 +7,7 @@ use super::base::row::{Command, command};
 use super::conditional::has_digest;
 use super::expiry::{Over, Unit, deadline, delete, set_deadline, store};
 use crate::channels::Classes;
+use crate::level::REPEATED_DEADLINES;
 use crate::{Keyspace, KeyspaceMut, Reply, Stat};
 use bytes::Bytes;
 
@@ -281,8 +282,11 @@ pub(crate) fn run_get_expire<K: KeyspaceMut>(
     let value = db.read(key, 0..stat.len)?;
     match deadline(db.now(), lifetime, Some(stat)) {
         Ok(deadline) if deadline != stat.deadline => set_deadline(db, key, deadline)?,
-        // As much is left of the old one, but of a copy that may count from an earlier moment.
-        Ok(Some(same)) if lifetime != Lifetime::Keep && db.is_copy() => {
+        // For Redis the same deadline is a change too. On a copy of the key it may also count from
+        // an earlier moment.
+        Ok(Some(same))
+            if lifetime != Lifetime::Keep && (db.is_copy() || db.level() >= REPEATED_DEADLINES) =>
+        {
             set_deadline(db, key, Some(same))?
         }
         Ok(_) => {}
@@ -320,6 +324,15 @@ mod tests {
     use crate::Reply;
     use crate::memory::Memory;
     use crate::testing::{encoded, run};
+
+    #[test]
+    fn getex_announces_a_deadline_that_its_key_already_has() {
+        let db = &mut Memory::default();
+        run(db, "set k v exat 4000000000");
+        db.notified = Some(Vec::new());
+        assert_eq!(run(db, "getex k exat 4000000000"), Reply::bulk("v"));
+        assert!(matches!(db.notified.as_deref(), Some([(_, "expire", _)])));
+    }
 
     #[test]
     fn getdel_returns_the_value_once() {

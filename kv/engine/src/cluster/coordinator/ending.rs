@@ -26,16 +26,17 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{now, sleep};
 
-/// Returns, for each shard but the primary, the highest channel to which `parts` publish a message.
-/// That channel stays locked until all the shard's messages are sent, so callers wait for its lock.
-pub(crate) fn channels(parts: &Parts, primary: ShardId) -> Vec<(ShardId, Bytes)> {
+/// Returns, for each shard, the highest channel to which `parts` publish a message. That channel
+/// stays locked until all the shard's messages are sent, so callers wait for its lock. `at_commit`
+/// is the shard whose messages the commit's own entry sends, which is left out.
+pub(crate) fn channels(parts: &Parts, at_commit: Option<ShardId>) -> Vec<(ShardId, Bytes)> {
     let last = |(shard, part): (&ShardId, &Arc<Part>)| {
         let messages = part
             .notes
             .iter()
             .filter(|note| matches!(note, Note::Published(_)));
         let highest = messages.map(Note::subject).max()?;
-        (*shard != primary).then(|| (*shard, highest.clone()))
+        (Some(*shard) != at_commit).then(|| (*shard, highest.clone()))
     };
     parts.iter().filter_map(last).collect()
 }
@@ -72,17 +73,17 @@ impl Coordinator<'_> {
                 parts.clone()
             ));
             let has_changes = parts.values().any(|part| part.subjects().next().is_some());
-            let (messages, receipts) = (
-                channels(&parts, id.primary),
-                std::mem::take(&mut workspace.receipts),
-            );
-            // For a batch with receipts, the servers that forwarded its jobs wait for the messages.
-            let awaits_messages = !messages.is_empty() && receipts.is_empty();
+            let receipts = std::mem::take(&mut workspace.receipts);
             // Changes that would make a long log entry are cut into slices, so that the other keys
             // of the group need not wait for that entry.
             let is_long = |weight| weight > slices::AT_ONCE * Threshold::SliceBytes.get();
             let is_cut = workspace.weight_in_one_entry(&parts).is_none_or(is_long);
             let is_staged = is_cut || parts.values().any(|part| slices::needs_staging(part));
+            // Staged messages are sent after the commit, also those of the primary shard.
+            let messages = channels(&parts, (!is_staged).then_some(id.primary));
+            // For a batch with receipts, the servers that forwarded its jobs wait for the messages.
+            // But the receipts were made before it was known that the messages are staged.
+            let awaits_messages = !messages.is_empty() && (receipts.is_empty() || is_staged);
             heavy_permit
                 .take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
             if let WaitPolicy::AsBatch(waiter) = &self.wait_policy

@@ -130,10 +130,7 @@ impl World {
             for (key, _) in before.symmetric_difference(&self.versions()) {
                 *changed.entry(key.clone()).or_default() |= is_certain;
             }
-            // A date that is set again may be another time of the log. For Redis it is a change.
-            let sets_date =
-                words[0] == "getex" && (words.iter()).any(|it| it == "exat" || it == "pxat");
-            for key in command.keys().filter(|_| !is_certain || sets_date) {
+            for key in command.keys().filter(|_| !is_certain) {
                 changed.entry(key.clone()).or_default();
             }
             if command.is_message() {
