@@ -20,7 +20,9 @@ pub(super) async fn run(
             let is_on = leases::are_on(client.ctrlers(), deadline).await?;
             return Ok(match with.own.json {
                 true => io.json(&json!({ "leases": is_on })),
-                false => writeln!(io.out, "{}", text(is_on)),
+                false if is_on => writeln!(io.out, "{}", text(is_on)),
+                // Only `leases off` asks the servers whether they know it.
+                false => writeln!(io.out, "leases are off"),
             }?);
         }
         LeasesCommand::On(with) => (true, with),
