@@ -58,7 +58,8 @@ pub struct Start {
     #[arg(long, env = "HOLDFAST_HTTP_PORT", value_name = "N")]
     #[arg(value_parser = startup::within(1..=u16::MAX - 1))]
     pub http_port: Option<u16>,
-    /// Rack or data centre of this machine; groups are spread over the zones, and reads stay in theirs
+    /// Rack or data centre of this machine; groups are spread over the zones, and reads stay in
+    /// their zone
     #[arg(long, env = "HOLDFAST_ZONE", value_name = "NAME", value_parser = startup::parse_name)]
     pub zone: Option<String>,
     /// Memory that this machine's servers may use together, from 160M [default: the container's
