@@ -78,12 +78,17 @@ fn a_paused_group_is_reported_and_the_other_one_stays_usable() {
     );
     assert_eq!(redis.ask(&format!("incr {own}")), "1");
 
-    // Each of these waits for the one before. The client's timeout holds for all of them together,
-    // also where a read of the socket ends between two: each has 16 bytes.
+    // The first of these share a log entry, and the others wait for it. The client's timeout holds
+    // for all together, also where a read of the socket ends between two: each has 16 bytes.
     let (incr, get) = (format!("incr {other:9}"), format!("get {other:10}"));
     let replies = any.pipeline(&[&incr[..], &get].repeat(1500));
-    assert!(replies[0].starts_with("-UNKNOWN "), "{}", replies[0]);
-    for reply in &replies[1..] {
+    let is_in_doubt = |pair: &&[String]| pair[0].starts_with("-UNKNOWN ");
+    let in_doubt = replies.chunks(2).take_while(is_in_doubt).count();
+    assert!((1..=128).contains(&in_doubt), "{in_doubt}: {}", replies[0]);
+    for pair in replies.chunks(2).take(in_doubt) {
+        assert!(pair[1].starts_with("-UNAVAILABLE "), "{}", pair[1]);
+    }
+    for reply in &replies[2 * in_doubt..] {
         let at_once = reply.ends_with("a command before this one has run out of time");
         assert!(reply.starts_with("-UNAVAILABLE ") && at_once, "{reply}");
     }
@@ -98,7 +103,7 @@ fn a_paused_group_is_reported_and_the_other_one_stays_usable() {
     signal("CONT", &[pid]);
     state(&mut redis, "state:ok");
     let sum = any.ask(&incr);
-    assert!(sum == "2" || sum == "3", "{sum}");
+    assert!(sum == "2" || sum == (2 + in_doubt).to_string(), "{sum}");
 }
 
 #[test]
