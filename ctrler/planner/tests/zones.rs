@@ -19,7 +19,7 @@ fn preferring(groups: u64) -> Model {
     model
 }
 
-/// The same, once all leaders are there, and with an empty log.
+/// A model whose leaders have all moved to the preferred zone, with an empty log.
 fn settled(groups: u64) -> Model {
     let mut model = preferring(groups);
     model.run(2 * MINUTE);

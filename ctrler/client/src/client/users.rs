@@ -39,8 +39,8 @@ impl Client {
         Ok(news(self.conn.users(&request, deadline).await?))
     }
 
-    /// The same from level 6 on, also as soon as the setting for leases is not `leases`. Returns
-    /// the present setting too.
+    /// Polls like `follow_users`, but also returns as soon as the setting for leases differs from
+    /// `leases`. The answer has the present setting too. From level 6 on.
     #[doc(hidden)]
     pub async fn follow_users_and_leases(
         &self,

@@ -35,7 +35,7 @@ const UNLOCKED_TRIES: usize = 2;
 /// The shards of a round share this many times the bytes of values that a single one may return.
 const ROOM_OF_ALL: usize = 16;
 /// Keys that were found without locks are claimed only while a transaction has at most this many.
-/// They were read at different moments, which may make a script ask for nonsense.
+/// Such keys were read at different moments, so a script may derive wrong names from them.
 pub(crate) const MAX_SCOUTED_KEYS: usize = 256;
 
 /// The state of the rounds of one computation.

@@ -24,16 +24,16 @@ const FORGOTTEN: Duration = Duration::from_secs(1);
 /// What is being done with an answer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    /// It is fetched from this group, or waits to be committed.
+    /// The answer is fetched from this group, or waits to be committed.
     Fetch(GroupId),
     Commit,
 }
 
 struct Window {
     size: usize,
-    /// Its places that are taken.
+    /// The number of answers that have a place in the window.
     taken: usize,
-    /// Those of them that are not finished.
+    /// The number of answers in the window that have not yet arrived, or are not yet committed.
     busy: usize,
     /// The least time that an answer has taken.
     least: Duration,

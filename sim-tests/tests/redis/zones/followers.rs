@@ -139,7 +139,7 @@ async fn a_paused_follower_delays_one_read_and_serves_again_afterwards() {
             sleep(Duration::from_millis(500)).await;
             assert_eq!(ask(&mut redis, &get).await, Reply::bulk("v"));
         }
-        // Connections that were made during the pause may have no delay, so no trips are counted.
+        // After a pause this read can take less than a simulated round trip, so none are counted.
         let answered = hits(ANSWERED);
         ask(&mut redis, &get).await;
         assert_eq!(hits(ANSWERED), answered + 1);
