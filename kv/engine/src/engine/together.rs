@@ -10,6 +10,7 @@ use super::Context;
 use super::port::{are_spread, one_slot};
 use crate::cluster::Cluster;
 use crate::shared::ShardAddress;
+use crate::timeouts::WaitTarget;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -101,9 +102,15 @@ impl Context<'_> {
         (replies, tried)
     }
 
-    /// Makes parts of the first reads, up to one that cannot be divided or has no room.
+    /// Makes parts of the first reads, up to one that cannot be divided, has no room, or needs a
+    /// group for which earlier commands have used up the time.
     fn divide(self, reads: &[Read], shards: u32) -> Vec<Part> {
         let mut parts = Vec::with_capacity(reads.len());
+        let has_time = |part: &Part| {
+            let group = WaitTarget::Group(self.engine.cluster.group_of(part.shard));
+            self.step_deadline(group).is_ok()
+        };
+        let may_be_overdue = self.caller.time.is_overdue();
         for (position, read) in reads.iter().enumerate() {
             let part = |slot, read| Part {
                 position,
@@ -119,10 +126,15 @@ impl Context<'_> {
             if keys.is_empty() || parts.len() + keys.len() > MAX_PARTS {
                 break;
             }
+            let before = parts.len();
             match one_slot(keys.iter().copied()) {
                 Ok(slot) => parts.push(part(slot, read.clone())),
                 Err(_) if self.is_divisible(read) => parts.extend(keys.into_iter().map(of_key)),
                 Err(_) => break,
+            }
+            if may_be_overdue && !parts[before..].iter().all(has_time) {
+                parts.truncate(before);
+                break;
             }
         }
         parts
