@@ -153,6 +153,43 @@ async fn a_reader_takes_locks_after_two_failures() {
     .await;
 }
 
+/// The script is denied a command whenever it reads an odd number.
+#[simulated::test]
+async fn a_discarded_execution_leaves_no_entry_in_the_acl_log() {
+    across(2, |zones| async move {
+        let (one, two) = (tags(&zones, 1).await, tags(&zones, 2).await);
+        let (incr, mut writer) = (format!("incr {}", two[0]), client(2).await);
+        let script = "local\todd=redis.call('get',KEYS[2])%2\t\
+            if(odd==1)then\tredis.pcall('strlen',KEYS[1])end\treturn(odd)";
+        let line = format!("eval {script} 2 {} {}", one[0], two[0]);
+        let mut reader = client(3).await;
+        ask(&mut reader, "acl setuser app on >secret ~* +@all -strlen").await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(ask(&mut reader, "auth app secret").await, Reply::ok());
+        ask(&mut writer, &incr).await;
+        let is_over = AtomicBool::new(false);
+        let writes = async {
+            while !is_over.load(Relaxed) {
+                ask(&mut writer, &incr).await;
+            }
+        };
+        let reads = async {
+            for _ in 0..40 {
+                ask(&mut reader, "acl log reset").await;
+                let is_odd = ask(&mut reader, &line).await == Reply::Integer(1);
+                let log = ask(&mut reader, "acl log").await;
+                assert_eq!(log != Reply::Array(Vec::new()), is_odd, "{log:?}");
+                // The server forgets that the script has needed locks.
+                sleep(Duration::from_secs(2)).await;
+            }
+            is_over.store(true, Relaxed);
+        };
+        tokio::join!(writes, reads);
+        assert!(hits("script: its keys keep changing, and are locked") > 0);
+    })
+    .await;
+}
+
 #[simulated::test]
 async fn a_script_that_depends_on_the_time_takes_locks() {
     on(2, |cluster| async move {

@@ -14,8 +14,9 @@ use kv_redis::table::{self, Action, Command, Local, Parser, Remote};
 use kv_redis::{Keyspace, Op, Protocol, Reply, database};
 use kv_script::Limits;
 use kv_wire::txn::workspace::Workspace;
-use std::sync::OnceLock;
+use std::sync::Mutex;
 use world::rng::Rng;
+use world::sync::lock;
 
 /// Growth from which a script is heavy, bytes.
 const MUCH: usize = 8 << 20;
@@ -29,7 +30,7 @@ pub(super) struct Host<'a, 'source> {
     pub(super) keyless_replies: &'a KeylessReplies,
     pub(super) limits: &'a Limits,
     /// Gets the first reason for which a command is denied.
-    pub(super) denied: &'a OnceLock<Denial>,
+    pub(super) denied: &'a Mutex<Option<Denial>>,
     pub(super) trace: Option<&'a super::trace::Trace>,
     pub(super) footprint: Option<&'a crate::redis::tracking::Footprint>,
     /// The feature level of the cluster.
@@ -79,7 +80,7 @@ impl Host<'_, '_> {
             return Err(SPECULATING.into());
         }
         let reply = denial.reply(self.rights);
-        self.denied.get_or_init(|| denial);
+        lock(self.denied).get_or_insert(denial);
         (!self.limits.is_light)
             .then_some(reply)
             .ok_or_else(|| NOT_AT_A_LEADER.into())
@@ -197,7 +198,7 @@ impl Host<'_, '_> {
             // Only locks keep the time from going back, and only its own server logs a denial.
             Err(_)
                 if self.keys.shows_time && self.keys.has_source()
-                    || self.limits.is_light && self.denied.get().is_some() =>
+                    || self.limits.is_light && lock(self.denied).is_some() =>
             {
                 return Err(NOT_AT_A_LEADER.into());
             }

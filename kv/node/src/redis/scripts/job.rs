@@ -17,6 +17,7 @@ use kv_wire::txn::workspace::Workspace;
 use kv_wire::txn::{Claim, Claims};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
+use world::sync::lock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 impl Program {
@@ -180,6 +181,8 @@ impl Job for Program {
     }
 
     fn encode(&self, with_source: bool) -> Bytes {
+        // Another server executes it next, so an execution here has been discarded.
+        *lock(&self.history.denied) = None;
         light::encode_program(self, with_source)
     }
 }

@@ -128,11 +128,8 @@ impl Task {
 
 impl Caller {
     fn log_denial_in(&self, program: &Program) {
-        program
-            .history
-            .denied
-            .get()
-            .inspect(|why| self.log_denial(why));
+        let denial = world::sync::lock(&program.history.denied).clone();
+        denial.inspect(|why| self.log_denial(why));
     }
 
     fn log_denial(&self, denial: &Denial) {

@@ -7,6 +7,7 @@ use super::keyless_replies::{KeylessCommand, KeylessReplies};
 use super::library;
 use super::listings::Listings;
 use super::trace::Trace;
+use crate::redis::acl::Denial;
 use crate::redis::tracking::Footprint;
 use bytes::Bytes;
 use ctrler::access::Rights;
@@ -19,9 +20,10 @@ use kv_wire::api::{MAX_BATCH, Op, Outcome};
 use kv_wire::execute::{self, failed};
 use kv_wire::txn::workspace::{MissingData, Workspace};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use world::clock::{now, unix_ms};
 use world::rng::Rng;
+use world::sync::lock;
 
 /// A longer source never goes to a leader.
 pub(super) const MAX_SOURCE: usize = 256 << 10;
@@ -43,8 +45,8 @@ pub(super) struct ExecutionHistory {
     /// How often it has run out of memory.
     pub(super) failures: AtomicUsize,
     pub(super) killed: Arc<AtomicBool>,
-    /// The first reason for which one of its commands was denied. A script may catch that.
-    pub(super) denied: OnceLock<crate::redis::acl::Denial>,
+    /// The first reason for which the last execution had a command denied. A script may catch that.
+    pub(super) denied: Mutex<Option<Denial>>,
     /// See [`Program::find_first_key`].
     first_key: OnceLock<Bytes>,
     /// With any of these, it runs on its own server.
@@ -218,6 +220,7 @@ impl Program {
     ) -> JobResult {
         let mut outcomes = Vec::with_capacity(self.steps.len());
         keys.begin_write();
+        *lock(&self.history.denied) = None;
         self.history.trace.iter().for_each(Trace::restart);
         self.history
             .footprint
