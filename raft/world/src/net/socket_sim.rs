@@ -5,6 +5,10 @@
 //! while that count is at the limit. A peer that is a bare `TcpStream` reports no reading, and so
 //! sets no limit.
 //!
+//! The ends find each other by their addresses. madsim reuses a port at once, so a listener that
+//! was paused can accept several connections with the same addresses. Only the last one is still
+//! open, so it takes the place of the earlier ones.
+//!
 //! madsim has one latency for all links. A test can give some of them a [`Path`] in addition, with
 //! a delay and a rate. The reader then gets no byte before it has arrived.
 
@@ -52,8 +56,8 @@ pub fn set_paths(paths: Option<Paths>) {
 type Ends = (SocketAddr, SocketAddr);
 
 thread_local! {
-    /// Connections with one end so far.
-    static SINGLE: RefCell<BTreeMap<Ends, Weak<Mutex<Pair>>>> =
+    /// The open connections, by the end that came first, which is the one that has connected.
+    static OPEN: RefCell<BTreeMap<Ends, Weak<Mutex<Pair>>>> =
         const { RefCell::new(BTreeMap::new()) };
     static PATHS: RefCell<Option<Paths>> = const { RefCell::new(None) };
 }
@@ -63,12 +67,40 @@ struct Pair {
     buffers: usize,
     /// Both ends exist.
     complete: bool,
+    /// How many sockets have joined as the second end.
+    joined: usize,
     /// By the end that writes.
     directions: [Direction; 2],
 }
 
+impl Pair {
+    fn new() -> Arc<Mutex<Pair>> {
+        Arc::new(Mutex::new(Pair {
+            buffers: BUFFERS,
+            complete: false,
+            joined: 0,
+            directions: Default::default(),
+        }))
+    }
+
+    /// Adds the second end, forgets what an earlier one has read and written, and returns the new
+    /// end's number.
+    fn join(&mut self) -> usize {
+        let [there, back] = &mut self.directions;
+        there.unread = there.written;
+        *back = Direction {
+            reader: back.reader.take(),
+            ..Direction::default()
+        };
+        (self.complete, self.joined) = (true, self.joined + 1);
+        self.joined
+    }
+}
+
 #[derive(Default)]
 struct Direction {
+    /// All bytes that were written.
+    written: usize,
     /// Bytes that were written and not read.
     unread: usize,
     /// The last of those bytes, which have not arrived, in pieces with their times of arrival.
@@ -126,6 +158,8 @@ pub struct Socket {
     pair: Arc<Mutex<Pair>>,
     /// Its number in the pair.
     end: usize,
+    /// The pair's count of second ends when this one joined. 0 for a first end.
+    joined_as: usize,
     /// Bytes were written that madsim has not sent yet.
     unflushed: bool,
     /// Wakes the reader when the next bytes arrive.
@@ -135,27 +169,30 @@ pub struct Socket {
 impl Socket {
     pub(super) fn new(stream: TcpStream) -> io::Result<Socket> {
         let (own, peer) = (stream.local_addr()?, stream.peer_addr()?);
-        let (pair, end) = SINGLE.with_borrow_mut(|single| {
-            single.retain(|_, pair| pair.strong_count() > 0);
-            if let Some(pair) = single.remove(&(peer, own)).and_then(|pair| pair.upgrade()) {
-                lock(&pair).complete = true;
-                return (pair, 1);
+        let (pair, joined_as) = OPEN.with_borrow_mut(|open| {
+            if let Some(pair) = open.get(&(peer, own)).and_then(Weak::upgrade) {
+                let joined_as = lock(&pair).join();
+                return (pair, joined_as);
             }
-            let pair = Arc::new(Mutex::new(Pair {
-                buffers: BUFFERS,
-                complete: false,
-                directions: Default::default(),
-            }));
-            single.insert((own, peer), Arc::downgrade(&pair));
+            let pair = Pair::new();
+            open.insert((own, peer), Arc::downgrade(&pair));
             (pair, 0)
         });
         Ok(Socket {
             stream,
             pair,
-            end,
+            end: joined_as.min(1),
+            joined_as,
             unflushed: false,
             arrival: None,
         })
+    }
+
+    /// Leaves the pair if a later connection has taken this end's place.
+    fn leave_if_replaced(&mut self) {
+        if self.joined_as > 0 && self.joined_as != lock(&self.pair).joined {
+            (self.pair, self.joined_as) = (Pair::new(), 0);
+        }
     }
 
     /// Sets the bytes that the buffers of each direction hold.
@@ -183,6 +220,17 @@ fn wake(waker: &mut Option<Waker>) {
 impl Drop for Socket {
     /// The other end writes on, and madsim tells it that the connection is gone.
     fn drop(&mut self) {
+        self.leave_if_replaced();
+        if let (0, Ok(own), Ok(peer)) = (self.end, self.local_addr(), self.peer_addr()) {
+            let is_own = |pair: &Weak<_>| pair.as_ptr() == Arc::as_ptr(&self.pair);
+            // A socket can outlive the table when its thread ends.
+            let _ = OPEN.try_with(|open| {
+                let mut open = open.borrow_mut();
+                if open.get(&(own, peer)).is_some_and(is_own) {
+                    open.remove(&(own, peer));
+                }
+            });
+        }
         let mut pair = lock(&self.pair);
         pair.complete = false;
         wake(&mut pair.directions[1 - self.end].writer);
@@ -195,6 +243,7 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.leave_if_replaced();
         let readable = loop {
             let readable = lock(&self.pair).directions[1 - self.end].readable();
             let at = match readable {
@@ -236,6 +285,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.leave_if_replaced();
         let room = {
             let mut pair = lock(&self.pair);
             let (complete, buffers) = (pair.complete, pair.buffers);
@@ -245,6 +295,7 @@ impl AsyncWrite for Socket {
                 false => bytes.len(),
             };
             direction.unread += room;
+            direction.written += room;
             let (from, to) = (self.local_addr()?.ip(), self.peer_addr()?.ip());
             let path = PATHS.with_borrow_mut(|paths| paths.as_mut()?(from, to, room));
             direction.send(room, path);
@@ -272,6 +323,7 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
+        self.leave_if_replaced();
         let direction = &mut lock(&self.pair).directions[self.end];
         direction.shut = true;
         wake(&mut direction.reader);

@@ -139,9 +139,8 @@ async fn a_paused_follower_delays_one_read_and_serves_again_afterwards() {
             sleep(Duration::from_millis(500)).await;
             assert_eq!(ask(&mut redis, &get).await, Reply::bulk("v"));
         }
-        // After a pause this read can take less than a simulated round trip, so none are counted.
         let answered = hits(ANSWERED);
-        ask(&mut redis, &get).await;
+        assert_eq!(trips(ask(&mut redis, &get)).await, 1);
         assert_eq!(hits(ANSWERED), answered + 1);
     })
     .await;
