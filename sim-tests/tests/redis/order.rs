@@ -254,13 +254,22 @@ async fn a_read_of_more_keys_than_a_transaction_can_have_shows_one_moment() {
                 ask(&mut writer, &format!("mset {low} {n} {high} {n}")).await;
             }
         };
-        let beside_writes = tokio::select! {
-            biased;
-            replies = reader.exchange(&read, Duration::from_secs(60)) => replies,
-            () = writing => unreachable!("it goes on for ever"),
+        // A read succeeds if the writer waits for a lock all the while.
+        let until_refused = async {
+            for _ in 0..5 {
+                match &reader.exchange(&read, Duration::from_secs(60)).await[..] {
+                    [Ok(Reply::Array(all))] => assert_eq!(all[0], all[1]),
+                    [Err(Failure::Refused(why))] if why.contains("keep changing") => return,
+                    other => panic!("{other:?}"),
+                }
+            }
+            panic!("no read has noticed the writes");
         };
-        let is_refused = |why: &str| why.contains("keep changing");
-        assert!(matches!(&beside_writes[..], [Err(Failure::Refused(why))] if is_refused(why)));
+        tokio::select! {
+            biased;
+            () = until_refused => {}
+            () = writing => unreachable!("it goes on for ever"),
+        }
         sleep(Duration::from_secs(1)).await;
         // The first writer was dropped before it had read its last reply.
         let mut writer = proxy(2).await;
