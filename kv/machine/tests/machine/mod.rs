@@ -17,3 +17,4 @@ mod long_values;
 mod operations;
 mod redis;
 mod returns;
+mod seeded_log;
