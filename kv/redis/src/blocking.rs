@@ -103,17 +103,13 @@ impl Blocking {
         match reply {
             Reply::Integer(existing) => Ok(existing > 0),
             Reply::Array(ids) => {
-                for (word, id) in self
-                    .words
-                    .words_mut()
-                    .iter_mut()
-                    .rev()
-                    .zip(ids.into_iter().rev())
-                {
-                    if let Reply::Bulk(id) = id {
-                        *word = id;
+                self.words.change_words(|words| {
+                    for (word, id) in words.iter_mut().rev().zip(ids.into_iter().rev()) {
+                        if let Reply::Bulk(id) = id {
+                            *word = id;
+                        }
                     }
-                }
+                });
                 Ok(true)
             }
             error => Err(error),

@@ -33,6 +33,7 @@ impl Op {
     }
 
     /// The message that it publishes.
+    #[inline]
     pub fn message(&self) -> Option<&Message> {
         match self {
             Op::Write(Write::Family(FamilyWrite::Pubsub(pubsub::Writes::Message(sent)))) => {
@@ -43,6 +44,7 @@ impl Op {
     }
 
     /// Its request, if it is a command on collections.
+    #[inline]
     pub fn words(&self) -> Option<&Words> {
         match self {
             Op::Read(Read::Words(words)) | Op::Write(Write::Words(words)) => Some(words),
@@ -172,7 +174,7 @@ impl Write {
             }
             Write::BitOp(_, to, from) | Write::PfMerge(to, from) => once(to).chain(from).collect(),
             Write::Flush | Write::FlushDatabase(_) => KeyList::new(),
-            Write::Words(words) => words.key_list().collect(),
+            Write::Words(words) => words.collect_keys(),
             Write::Family(family) => match family.held() {
                 Held::Move(write) => KeyList::from([&write.from, &write.to]),
                 Held::Restore(write, _) => KeyList::from([&write.key]),
@@ -398,7 +400,7 @@ impl Read {
             | Read::Versions(keys)
             | Read::Watch(keys) => keys.iter().collect(),
             Read::CommonSubsequence { keys, .. } => KeyList::from([&keys.0, &keys.1]),
-            Read::Words(words) => words.key_list().collect(),
+            Read::Words(words) => words.collect_keys(),
             Read::Sizes => KeyList::new(),
             Read::Family(vacant) => match *vacant {},
         }

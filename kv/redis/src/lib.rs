@@ -42,6 +42,7 @@ pub use dispatch::KeyList;
 pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Stat};
 pub use kind::Kind;
 pub use limits::size_seen;
+pub use lookup::BorrowedWords;
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};
 

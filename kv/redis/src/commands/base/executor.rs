@@ -72,8 +72,8 @@ impl Executor {
 
     /// The function for an entry with this stamp. `None`: this build does not have it.
     pub(crate) fn function(&self, Stamp { level, attempt }: Stamp) -> Option<Function> {
-        let is_push = matches!(self.signature.name, "lpush" | "rpush" | "sadd" | "zadd");
         if attempt == Attempt::Return {
+            let is_push = matches!(self.signature.name, "lpush" | "rpush" | "sadd" | "zadd");
             return is_push.then_some(self.run);
         } else if attempt == Attempt::DryRun {
             let newest = self.revisions.last().filter(|_| self.signature.is_poll());

@@ -5,14 +5,18 @@ use crate::Protocol;
 use crate::level::{COLLECTIONS, CORRECTED_STREAMS, DRY_RUNS, POP_RETURNS};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// The bits of an encoded [`Stamp`] that hold its attempt.
 const ATTEMPT_BITS: u32 = 4;
 
+/// The words of a request. A name, a key and one pair of arguments need no allocation.
+pub(crate) type WordList = SmallVec<Bytes, 4>;
+
 /// The request, and all else that its effect depends on besides the keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sent {
-    pub(crate) words: Vec<Bytes>,
+pub(crate) struct Sent<W = WordList> {
+    pub(crate) words: W,
     /// Some replies have another shape in RESP3.
     pub(crate) protocol: Protocol,
     pub(crate) stamp: Stamp,
@@ -21,6 +25,19 @@ pub(crate) struct Sent {
     /// Of a read that shows idle times: a group's time of day stands still between its writes.
     /// Of a pop or its [return](crate::returns): the stamp of the pop.
     pub(crate) unix_ms: u64,
+}
+
+impl<W> Sent<W> {
+    /// The same with other words.
+    pub(crate) fn with_words(&self, words: WordList) -> Sent {
+        Sent {
+            words,
+            protocol: self.protocol,
+            stamp: self.stamp,
+            seed: self.seed,
+            unix_ms: self.unix_ms,
+        }
+    }
 }
 
 /// Which try of a blocking command it is.

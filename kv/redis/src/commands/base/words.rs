@@ -6,7 +6,7 @@ use super::arguments::{Call, Parsed, wrong_number};
 use super::context::Cx;
 use super::executor::Executor;
 use super::operation::{Level, Properties};
-use super::sent::{Attempt, Sent, Stamp};
+use super::sent::{Attempt, Sent, Stamp, WordList};
 use super::signature::{Signature, places, takes};
 use crate::collection::db::{Db, reading, writing};
 use crate::level::{DRY_RUNS, POP_RETURNS};
@@ -26,7 +26,15 @@ struct Resolved {
     sent: Sent,
     executor: Executor,
     places: SmallVec<usize, 2>,
+    /// See [`Properties::value_bytes`].
+    value_bytes: usize,
     attachment: Option<Attachment>,
+}
+
+/// The bytes of the arguments besides the keys at `places`, and one for each argument.
+fn value_bytes(of: &Signature, words: &[Bytes], places: &[usize]) -> usize {
+    let all: usize = of.args(words).iter().map(|word| word.len() + 1).sum();
+    all - places.iter().map(|at| words[*at].len()).sum::<usize>()
 }
 
 /// A command on collections.
@@ -40,8 +48,9 @@ impl Words {
         if !takes(of.arity, sent.words.len()) || executor.function(sent.stamp).is_none() {
             return None;
         }
-        let places = places(of.keys, of.movable, &sent.words).collect();
+        let places: SmallVec<usize, 2> = places(of.keys, of.movable, &sent.words).collect();
         Some(Words(Arc::new(Resolved {
+            value_bytes: value_bytes(of, &sent.words, &places),
             sent,
             executor: *executor,
             places,
@@ -52,12 +61,14 @@ impl Words {
     /// A request, at the lowest level that has all its options.
     pub(super) fn parse(executor: &Executor, Call { name, args, clock }: Call) -> Parsed<Words> {
         let shows_time = executor.signature.dated && !executor.signature.writes;
+        let mut words = WordList::with_capacity(usize::from(executor.signature.words) + args.len());
+        match executor.signature.words {
+            1 => words.push(Bytes::from(name)),
+            _ => words.extend(name.split('|').map(Bytes::from)),
+        }
+        words.extend(args.iter().cloned());
         let sent = Sent {
-            words: name
-                .split('|')
-                .map(Bytes::from)
-                .chain(args.iter().cloned())
-                .collect(),
+            words,
             protocol: Protocol::V2,
             stamp: Stamp {
                 level: executor.level_of(args, executor.level),
@@ -108,12 +119,22 @@ impl Words {
     }
 
     /// No key may change its place.
-    pub(crate) fn words_mut(&mut self) -> &mut [Bytes] {
-        &mut Arc::make_mut(&mut self.0).sent.words
+    pub(crate) fn change_words(&mut self, change: impl FnOnce(&mut [Bytes])) {
+        let own = Arc::make_mut(&mut self.0);
+        change(&mut own.sent.words[..]);
+        own.value_bytes = value_bytes(&own.executor.signature, &own.sent.words, &own.places);
     }
 
     pub(crate) fn key_list(&self) -> impl Iterator<Item = &Bytes> {
         self.0.places.iter().map(|place| &self.sent().words[*place])
+    }
+
+    /// The keys of [`Words::key_list`], collected.
+    pub(crate) fn collect_keys(&self) -> SmallVec<&Bytes, 2> {
+        match self.0.places[..] {
+            [only] => SmallVec::from([&self.sent().words[only]]),
+            _ => self.key_list().collect(),
+        }
     }
 
     /// Takes the corrections up to a level that the cluster has reached.
@@ -174,10 +195,7 @@ impl Words {
 
     /// The same command with other arguments.
     pub(crate) fn with_request(&self, words: Vec<Bytes>) -> Option<Words> {
-        let sent = Sent {
-            words,
-            ..*self.sent()
-        };
+        let sent = self.sent().with_words(WordList::from_vec(words));
         Words::new(&self.0.executor, sent)
     }
 
@@ -192,7 +210,6 @@ impl Words {
     }
 
     pub(crate) fn properties(&self) -> Properties {
-        let all: usize = self.args().iter().map(|word| word.len() + 1).sum();
         Properties {
             level: self.sent().stamp.level,
             // The quota never refuses a return.
@@ -200,7 +217,7 @@ impl Words {
             // Pops must share entries. A step hands a long reply over to a coordinator.
             returns_value: false,
             names_time_of_day: self.signature().dated,
-            value_bytes: all - self.key_list().map(Bytes::len).sum::<usize>(),
+            value_bytes: self.0.value_bytes,
         }
     }
 
@@ -235,7 +252,7 @@ impl Eq for Words {}
 
 impl std::fmt::Debug for Words {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.sent().words.fmt(f)
+        self.request().fmt(f)
     }
 }
 
