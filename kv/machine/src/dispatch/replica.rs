@@ -54,9 +54,13 @@ impl Machine for KvMachine {
     }
 
     fn rows_of(&self, command: &[u8]) -> Vec<Key> {
-        let command = Command::from_bytes(command);
-        let keys = command.iter().flat_map(Command::keys);
-        keys.filter_map(|key| Some(self.shards.row_of(key)?.1))
+        let Some((command, sets)) = sets::decode(command) else {
+            return Vec::new();
+        };
+        let plain = sets.iter().flatten().map(|set| set.key);
+        let named = command.keys().into_iter().map(|key| &key[..]);
+        (plain.chain(named))
+            .filter_map(|key| Some(self.shards.row_of(key)?.1))
             .collect()
     }
 
