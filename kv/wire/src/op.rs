@@ -98,6 +98,7 @@ impl Op {
 
     /// Whether the operation is a [flush](Op::flush).
     #[doc(hidden)]
+    #[inline]
     pub fn is_flush(&self) -> bool {
         matches!(self, Op::Redis(kv_redis::Op::Write(write)) if write.is_flush())
     }
@@ -111,6 +112,7 @@ impl Op {
 
     /// The command's name and arguments, if it is logged in that form, as those on collections are.
     #[doc(hidden)]
+    #[inline]
     pub fn words(&self) -> Option<&kv_redis::Words> {
         match self {
             Op::Redis(op) => op.words(),
@@ -281,6 +283,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Whether this outcome means that the whole write changed nothing.
+    #[inline]
     pub fn fails(&self) -> bool {
         matches!(
             self,

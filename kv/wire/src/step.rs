@@ -165,6 +165,7 @@ pub struct AtomicWrite(#[serde(deserialize_with = "bounded")] pub Vec<Op>);
 
 /// The read that these operations consist of, if they are a single one. A share has such "writes"
 /// for the reads that a pipeline has between its writes.
+#[inline]
 pub fn lone_read(ops: &[Op]) -> Option<&kv_redis::Read> {
     match ops {
         [Op::Redis(kv_redis::Op::Read(read))] => Some(read),
@@ -235,6 +236,7 @@ pub type WriteResult = Result<Vec<Outcome>, String>;
 
 impl Share {
     /// The share's writes. A share of scripts has none.
+    #[inline]
     pub fn writes(&self) -> &[AtomicWrite] {
         match self {
             Share::Run(writes) => writes,

@@ -61,6 +61,7 @@ impl KvMachine {
                 let allowance = &mut Allowance { work: 0, room };
                 let (written, obstacle) =
                     self.run_each(rows, at, session_shard, writes, &[], allowance)?;
+                self.keys.store_sizes(rows)?;
                 StepReply::Ran(written, obstacle)
             }
             Step::Begin(secret, claim) => txns.begin_txn(apply, session_shard, *secret, claim)?,

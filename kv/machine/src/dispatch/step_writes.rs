@@ -2,7 +2,7 @@
 //! have in a `Step::Shared`.
 
 use super::machine::KvMachine;
-use crate::features::keys::write::{Allowance, check_shard};
+use crate::features::keys::write::Allowance;
 use crate::features::transactions::across;
 use crate::formats::row::encoded_len;
 use crate::formats::sets::{PlainSet, Sets};
@@ -11,6 +11,7 @@ use kv_redis::level::STAGED_WRITES;
 use kv_thresholds::Threshold;
 use kv_wire::api::{Op, Outcome};
 use kv_wire::execute::is_heavy;
+use kv_wire::limits::{lowest_shard, size};
 use kv_wire::read_only::{self, READ_ONLY};
 use kv_wire::slot;
 use kv_wire::step::{
@@ -21,13 +22,12 @@ use kv_wire::txn::effects::Effects;
 use raft::LogPosition;
 use raft::session::MAX_REPLY;
 use raft::store::{Rows, StoreError};
+use smallvec::SmallVec;
 
 /// Most bytes of the response to a run besides its results.
 pub(super) const FRAME: usize = 32;
 /// Most bytes that each share of a shared step adds to the response, besides its results.
 const SHARE_FRAME: usize = 10;
-/// So many shares have their rows [warmed](Rows::warm) together.
-const WARMED: usize = 16;
 /// Bytes of the session's room that a plain `SET` counts for: those of the result `OK`.
 const OK_BYTES: usize = 7;
 
@@ -44,13 +44,13 @@ impl KvMachine {
         let whole = MAX_REPLY - FRAME - SHARE_FRAME * shares.len();
         let (mut all, room) = (Vec::with_capacity(shares.len()), Some(whole));
         let allowance = &mut Allowance { work: 0, room };
-        let mut next = 0;
+        let (mut next, mut warmed) = (0, 0);
         for (number, share) in shares.iter().enumerate() {
             let first = next;
-            if number % WARMED == 0 {
-                self.warm(
+            if number == warmed {
+                warmed += self.warm(
                     rows,
-                    &shares[number..shares.len().min(number + WARMED)],
+                    &shares[number..],
                     sets.get(first..).unwrap_or_default(),
                 );
             }
@@ -86,27 +86,43 @@ impl KvMachine {
         Ok(StepReply::Shared(all))
     }
 
-    /// Prepares the lookups of shares. `sets` begin with those of the first.
-    fn warm(&self, rows: &Rows, shares: &[Share], sets: &Sets<'_>) {
-        let writes = shares.iter().flat_map(Share::writes);
-        let plain = sets
-            .iter()
-            .take(writes.clone().count())
-            .flatten()
-            .map(|set| set.key);
-        let named = writes.flat_map(|write| &write.0).flat_map(Op::key_list);
-        let seen = shares
-            .iter()
-            .filter_map(Share::effects)
-            .flat_map(Effects::keys);
-        let keys = plain.chain(named.chain(seen).map(|key| &key[..]));
+    /// [Warms](Rows::warm) the rows of the first shares, about as many as gain from being looked up
+    /// together. Returns the number of those shares. `sets` begin with those of the first.
+    fn warm<'a>(&self, rows: &Rows, shares: &'a [Share], sets: &Sets<'a>) -> usize {
+        let (mut sets, mut count) = (sets.iter().copied(), 0);
+        let mut keys = SmallVec::<&'a [u8], MAX_RUN>::new();
+        while count < shares.len() && keys.len() < Rows::AT_ONCE / 2 {
+            let mut add = |key: &'a [u8]| {
+                if keys.len() < MAX_RUN && keys.last() != Some(&key) {
+                    keys.push(key);
+                }
+            };
+            for AtomicWrite(ops) in shares[count].writes() {
+                if let Some(set) = sets.next().flatten() {
+                    add(set.key);
+                }
+                // The key of a message is its channel, which has no row.
+                let has_rows = |op: &&Op| !matches!(op, Op::Redis(op) if op.message().is_some());
+                for op in ops.iter().filter(has_rows) {
+                    for &key in op.key_list().iter() {
+                        add(&key[..]);
+                    }
+                }
+            }
+            for key in shares[count].effects().into_iter().flat_map(Effects::keys) {
+                add(&key[..]);
+            }
+            count += 1;
+        }
         rows.warm(
-            keys.take(MAX_RUN)
+            keys.iter()
                 .filter_map(|key| Some(self.shards.row_of(key)?.1)),
         );
+        count
     }
 
-    /// Executes writes until one meets an obstacle. A plain `SET` that is done has no outcome.
+    /// Executes writes until one meets an obstacle. A plain `SET` that is done has no outcome. The
+    /// caller [stores the sizes](crate::features::keys::Keys::store_sizes) of the shards.
     pub(super) fn run_each(
         &mut self,
         rows: &mut Rows,
@@ -147,13 +163,10 @@ impl KvMachine {
         ops: &[Op],
         allowance: &mut Allowance,
     ) -> Result<Result<WriteResult, Obstacle>, StoreError> {
-        self.keys.store_sizes(rows)?;
         let total = self.shards.total();
-        let first = ops.iter().flat_map(Op::key_list).next();
-        let shard = first.map_or(session_shard, |key| slot::shard(key, total));
-        let across = check_shard(ops, shard, total)
-            .is_err()
-            .then(|| claims(ops, total));
+        // A write without keys is executed in the session's shard.
+        let (shard, is_alone) = lowest_shard(ops, total).unwrap_or((session_shard, true));
+        let across = (!is_alone).then(|| claims(ops, total));
         let obstacle = match &across {
             None => self
                 .txns
@@ -174,7 +187,7 @@ impl KvMachine {
         };
         let refusal = match is_read_only && ops.iter().any(read_only::refuses) {
             true => Some(READ_ONLY.to_owned()),
-            false => self.space.lacks_space_for(rows, self.shards.level(), ops),
+            false => self.lacks_space_for(rows, ops)?,
         };
         let execute = |machine: &mut KvMachine, rows: &mut Rows, ops: &[Op]| match &across {
             Some(claims) => {
@@ -182,7 +195,7 @@ impl KvMachine {
             }
             None => {
                 machine.shards.observe_execute(at, shard);
-                machine.run(
+                machine.run_unstored(
                     rows,
                     machine.shards.time_in(shard, at),
                     shard,
@@ -208,6 +221,20 @@ impl KvMachine {
         }
         allowance.room = room.flatten();
         Ok(Ok(result))
+    }
+
+    /// Why the quota refuses a write of a step, if it does.
+    fn lacks_space_for(
+        &mut self,
+        rows: &mut Rows,
+        ops: &[Op],
+    ) -> Result<Option<String>, StoreError> {
+        let most = size(ops) as u64 + self.keys.unstored_bytes();
+        if self.space.has_space(rows, most) {
+            return Ok(None);
+        }
+        self.keys.store_sizes(rows)?;
+        Ok(self.space.lacks_space_for(rows, self.shards.level(), ops))
     }
 
     /// The short way of a plain `SET`. False: something may stop it or hear of it, so it has to

@@ -140,6 +140,20 @@ impl KvMachine {
         if self.shards.is_at_level_1() {
             return replay::execute(&self.shards, &mut self.keys, rows, shard, ops);
         }
+        let outcomes = self.run_unstored(rows, at, shard, ops, allowance)?;
+        self.keys.store_sizes(rows).map(|()| outcomes)
+    }
+
+    /// Like [`KvMachine::run`] in a group that has left level 1, but the caller stores the size of
+    /// the shard.
+    pub(super) fn run_unstored(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        ops: &[Op],
+        allowance: &mut Allowance,
+    ) -> Result<Vec<Outcome>, StoreError> {
         let here = &self.shards[shard];
         if here.state == ShardState::Leaving {
             world::mark!("shard: written while it leaves, before the freeze");

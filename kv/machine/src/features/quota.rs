@@ -25,6 +25,8 @@ const OVERDRAFT: u64 = 8;
 pub(crate) struct Space {
     group: GroupId,
     quota: Quota,
+    /// The bytes of its [limit](Quota::limit), which every write asks for.
+    limit: Option<u64>,
     /// The bytes that are yet to come of each arriving shard, and of all.
     arriving: BTreeMap<ShardId, u64>,
     reserved: u64,
@@ -35,6 +37,7 @@ impl Space {
         Space {
             group,
             quota: Quota::default(),
+            limit: None,
             arriving: BTreeMap::new(),
             reserved: 0,
         }
@@ -43,7 +46,7 @@ impl Space {
     pub(crate) fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
         *self = Space::new(self.group);
         if let Some(row) = rows.get(keys::QUOTA)? {
-            self.quota = Quota::from_row(&row)?;
+            self.adopt(Quota::from_row(&row)?);
         }
         let (from, to) = keys::all_reserved();
         for (key, _) in scan(rows, &from, &to)? {
@@ -54,9 +57,14 @@ impl Space {
         Ok(())
     }
 
+    fn adopt(&mut self, quota: Quota) {
+        self.limit = quota.limit().map(|(_, bytes)| bytes);
+        self.quota = quota;
+    }
+
     /// The quota in bytes, if there is one.
     pub(crate) fn limit(&self) -> Option<u64> {
-        self.quota.limit().map(|(_, bytes)| bytes)
+        self.limit
     }
 
     fn used(&self, rows: &Rows) -> u64 {
@@ -83,13 +91,13 @@ impl Space {
         rows: &mut Rows,
         disks: BTreeMap<NodeId, u64>,
     ) -> Result<Ack, StoreError> {
-        let quota = &mut self.quota;
+        let quota = &self.quota;
         let least = match quota.disks.is_empty() {
             true => rows.bytes(),
             false => rows.bytes().min(quota.least),
         };
-        *quota = Quota { disks, least };
-        rows.put(keys::QUOTA, &quota.to_row())?;
+        self.adopt(Quota { disks, least });
+        rows.put(keys::QUOTA, &self.quota.to_row())?;
         Ok(Ack::Done)
     }
 

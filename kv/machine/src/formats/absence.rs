@@ -10,7 +10,7 @@
 //! transaction is aborted without need.
 
 use super::keys::{self, Place};
-use super::row::{Row, number};
+use super::row::{Row, number, with_plain};
 use super::target::Target;
 use super::value::Head;
 use ctrler_client::config::{ConfigNum, ShardId};
@@ -39,7 +39,7 @@ pub fn deleted(
     let key = keys::deletions(shard, incarnation, bucket);
     let before = rows.get(&key)?;
     if before.as_deref().map(u64::from_row).transpose()? < Some(version) {
-        rows.known(&key, before).set(version.to_row().into());
+        with_plain(&version, |row| rows.known(&key, before).set_copy(row));
     }
     Ok(())
 }

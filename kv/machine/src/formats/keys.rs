@@ -120,6 +120,7 @@ use kv_redis::Deadline;
 use kv_redis::collection::Lifetimes;
 use kv_wire::slot;
 use raft::store::{FAMILY_LEN, FAMILY_TAG, Key};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Key of the group's own row.
@@ -352,7 +353,7 @@ pub fn place_in(row: &[u8]) -> Option<Place> {
 
 /// Key of the row that indexes a key by its deadline. `data` is the key of the key's own row.
 pub fn deadline(shard: ShardId, incarnation: ConfigNum, deadline_ms: u64, data: &[u8]) -> Vec<u8> {
-    indexed(&copy(shard, incarnation), DEADLINES, deadline_ms, data)
+    indexed(&copy(shard, incarnation), DEADLINES, deadline_ms, data).to_vec()
 }
 
 /// When a key, or else a field of it, expires first.
@@ -378,16 +379,23 @@ impl Due {
     }
 }
 
+/// The key of a row in an index of deadlines. Most need no allocation.
+pub type IndexKey = SmallVec<u8, 96>;
+
 /// Keys of all rows that index a key by these times. `data` is the key of the key's own row.
-pub fn indices(due: Due, data: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+pub fn indices(due: Due, data: &[u8]) -> impl Iterator<Item = IndexKey> {
     let times = [(DEADLINES, due.log_ms), (DATES, due.unix_ms)];
     let row = |(index, ms): (u8, Option<u64>)| Some(indexed(&data[..COPY_LEN], index, ms?, data));
     times.into_iter().filter_map(row)
 }
 
-fn indexed(prefix: &[u8], index: u8, ms: u64, data: &[u8]) -> Vec<u8> {
-    let place_and_key = data.get(COPY_LEN + 1..).unwrap_or_default();
-    [prefix, &[index], &ms.to_be_bytes(), place_and_key].concat()
+fn indexed(prefix: &[u8], index: u8, ms: u64, data: &[u8]) -> IndexKey {
+    let mut row = IndexKey::new();
+    row.extend_from_slice_copy(prefix);
+    row.push(index);
+    row.extend_from_slice_copy(&ms.to_be_bytes());
+    row.extend_from_slice_copy(data.get(COPY_LEN + 1..).unwrap_or_default());
+    row
 }
 
 /// The range of an index ([`DEADLINES`] or [`DATES`]) up to and including `until_ms`: first key,
@@ -425,6 +433,7 @@ pub fn piece(shard: ShardId, incarnation: ConfigNum, key: &[u8], number: u32) ->
 }
 
 /// Key of a row of a copy that has numbers after its kind.
+#[inline]
 pub fn numbered(shard: ShardId, generation: u64, kind: u8, numbers: &[u64]) -> Key {
     let mut row = Key::from(&copy(shard, generation));
     row.push(kind);
@@ -447,9 +456,10 @@ pub fn sessions(shard: ShardId, incarnation: ConfigNum) -> Vec<u8> {
 }
 
 /// Key of a bucket of deletions.
-pub fn deletions(shard: ShardId, incarnation: ConfigNum, bucket: u16) -> Vec<u8> {
-    let prefix = copy(shard, incarnation);
-    [&prefix[..], &[DELETIONS], &bucket.to_be_bytes()].concat()
+pub fn deletions(shard: ShardId, incarnation: ConfigNum, bucket: u16) -> Key {
+    let mut row = numbered(shard, incarnation, DELETIONS, &[]);
+    row.extend_from_slice_copy(&bucket.to_be_bytes());
+    row
 }
 
 /// Key of the wall-clock time at which a copy was frozen.

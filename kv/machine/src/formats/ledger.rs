@@ -11,11 +11,11 @@
 //! A shard that has any line cannot move to a group of level 2.
 
 use super::keys::{self, LEDGER};
-use super::row::{Row, number};
+use super::row::{Row, number, with_plain};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::level::{EXTENDED_VALUES, JSON};
 use kv_redis::{Kind, database};
-use raft::store::{Rows, StoreError};
+use raft::store::{Key, Rows, StoreError};
 
 /// Keys, and those of them that have a deadline.
 pub(crate) type Count = (u64, u64);
@@ -51,8 +51,10 @@ impl Newer {
 pub(crate) struct Ledger(pub(crate) ShardId, pub(crate) ConfigNum);
 
 impl Ledger {
-    fn line(self, line: u8) -> Vec<u8> {
-        [&keys::copy(self.0, self.1)[..], &[LEDGER, line]].concat()
+    fn line(self, line: u8) -> Key {
+        let mut row = keys::numbered(self.0, self.1, LEDGER, &[]);
+        row.push(line);
+        row
     }
 
     pub(crate) fn is_open(self, rows: &Rows) -> Result<bool, StoreError> {
@@ -69,7 +71,7 @@ impl Ledger {
     /// A number that the shard has never given, from 1 on.
     pub(crate) fn next_number(self, rows: &mut Rows) -> Result<u64, StoreError> {
         let next = number(rows, &self.line(0))? + 1;
-        rows.put_hot(&self.line(0), &next.to_row()).map(|()| next)
+        with_plain(&next, |row| rows.put_hot(&self.line(0), row)).map(|()| next)
     }
 
     /// Counts the change of a key. Before and after it: whether it has a deadline, if it exists.
@@ -96,7 +98,7 @@ impl Ledger {
             changed(expiring, |key| key == Some(true)),
         ) {
             (0, _) => rows.delete(&line).map(drop),
-            count => rows.put_hot(&line, &count.to_row()),
+            count => with_plain(&count, |row| rows.put_hot(&line, row)),
         }
     }
 
@@ -107,6 +109,9 @@ impl Ledger {
         key: &[u8],
         values: [Option<Newer>; 2],
     ) -> Result<(), StoreError> {
+        if values[0] == values[1] {
+            return Ok(());
+        }
         self.count_in(rows, NEWER, values.map(|value| value.is_some()))?;
         let are_documents = values.map(|value| value == Some(Newer::Document));
         self.count_in(rows, DOCUMENTS, are_documents)?;

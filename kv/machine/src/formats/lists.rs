@@ -4,7 +4,7 @@
 //! Lists do not move with their shard: the new owner makes them again. A flush drops them.
 
 use super::keys::{self, COPY_LEN, DATA, LISTED, LISTS, Place};
-use super::row::{Row, row};
+use super::row::{Row, row, with_plain};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::database;
@@ -39,10 +39,8 @@ impl Lists {
     }
 
     pub(crate) fn put(self, rows: &mut Rows, listed: Listed) -> Result<(), StoreError> {
-        rows.put_hot(
-            &keys::numbered(self.0, self.1, LISTED, &[]),
-            &listed.to_row(),
-        )
+        let key = keys::numbered(self.0, self.1, LISTED, &[]);
+        with_plain(&listed, |row| rows.put_hot(&key, row))
     }
 
     /// What the rows of a list begin with. A place and a key follow, as in the rows of keys.

@@ -29,11 +29,19 @@ enum Versioned<T, More> {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Nothing {}
 
-pub(super) fn encode<T: Serialize, More: Serialize>(value: T, more: Option<More>) -> Vec<u8> {
-    let row = match more {
+/// What encodes to a row with these contents.
+pub(super) fn versioned<T: Serialize, More: Serialize>(
+    value: T,
+    more: Option<More>,
+) -> impl Serialize {
+    match more {
         None => Versioned::V1(value),
         Some(more) => Versioned::V2(value, more),
-    };
+    }
+}
+
+pub(super) fn encode<T: Serialize, More: Serialize>(value: T, more: Option<More>) -> Vec<u8> {
+    let row = versioned(value, more);
     // Most rows are shorter, and would grow to their length in several steps.
     postcard::serialize_with_flavor(&row, Vec::with_capacity(48)).expect("rows are plain data")
 }

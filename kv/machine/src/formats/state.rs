@@ -2,7 +2,7 @@
 //! `kv/machine/tests/machine/golden.rs` has their bytes.
 
 use super::keys::{self, COPY_LEN, DATA, DELETIONS, PIECES, SESSIONS, TRANSACTIONS};
-use super::row::{Nothing, Row, decode, encode, row, unreadable};
+use super::row::{Nothing, Row, decode, encode, row, unreadable, versioned};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_redis::Deadline;
@@ -12,7 +12,7 @@ use raft::LogPosition;
 use raft::store::StoreError;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
-use world::codec::try_decode;
+use world::codec::{try_decode, with_encoded};
 
 /// What is true of the whole group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,6 +267,12 @@ impl Counters {
         counters
     }
 
+    /// Passes the bytes of its row to `with`, without an allocation.
+    pub(crate) fn with_row<R>(&self, with: impl FnOnce(&[u8]) -> R) -> R {
+        let more = (self.more != MoreCounters::default()).then_some(self.more);
+        with_encoded(&versioned(self, more), with)
+    }
+
     /// Counts a key that is stored. `bytes`: its length and that of its value.
     pub fn add(&mut self, bytes: u64, expires: bool) {
         self.keys += 1;
@@ -342,8 +348,7 @@ impl Row for ShardRow {
 
 impl Row for Counters {
     fn to_row(&self) -> Vec<u8> {
-        let more = (self.more != MoreCounters::default()).then_some(self.more);
-        encode(self, more)
+        self.with_row(<[u8]>::to_vec)
     }
     fn from_row(bytes: &[u8]) -> Result<Counters, StoreError> {
         let (row, more) = decode(bytes, "a shard's counters")?;

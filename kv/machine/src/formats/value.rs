@@ -32,13 +32,18 @@ use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::collection::{Lifetimes, paged};
 use kv_redis::{Deadline, Kind, Now};
 use kv_wire::api::{MAX_STRING, MAX_VALUE};
-use raft::store::{Rows, StoreError};
+use raft::store::{Entry, Rows, StoreError};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Longest value that is in the row of its key, and length of the pieces of a longer one, bytes.
 pub const PIECE_BYTES: usize = 16 << 10;
 /// Version, kind, flags and change number, bytes.
 const HEADER: usize = 11;
+/// Most bytes of a row before the value: the header, three times or versions, and a number.
+const BEFORE_VALUE: usize = HEADER + 4 * 8;
+/// Longest row that is put together on the stack. The store copies such a row anyway.
+const SHORT_ROW: usize = 1 << 10;
 const VERSION: u8 = 1;
 /// Flag: the value is in pieces.
 const PIECES: u8 = 1;
@@ -216,6 +221,25 @@ impl Head {
 
     /// Encodes the row.
     pub fn to_row(&self) -> Bytes {
+        // `concat` allocates the exact length, so `Bytes` needs no second allocation.
+        self.in_parts(|front, rest| [front, rest].concat().into())
+    }
+
+    /// Sets an entry to the row. A short one needs no allocation.
+    pub(crate) fn store(&self, entry: Entry<'_>) {
+        self.in_parts(|front, rest| {
+            if front.len() + rest.len() > SHORT_ROW {
+                return entry.set([front, rest].concat().into());
+            }
+            let mut row = SmallVec::<u8, SHORT_ROW>::new();
+            row.extend_from_slice_copy(front);
+            row.extend_from_slice_copy(rest);
+            entry.set_copy(&row);
+        });
+    }
+
+    /// Passes the bytes of the row to `with`, in two parts.
+    fn in_parts<R>(&self, with: impl FnOnce(&[u8], &[u8]) -> R) -> R {
         let (pieces, number, rest): (_, &[u8], &[u8]) = match &self.value {
             Stored::Whole(value) => (0, &[], value),
             Stored::Pieces(len) => (PIECES, &(*len as u32).to_be_bytes(), &[]),
@@ -231,17 +255,14 @@ impl Head {
             | self.deadline.map_or(0, |_| EXPIRES)
             | self.unix_ms.map_or(0, |_| DATED)
             | self.noticed.map_or(0, |_| NOTICED);
-        // Exact, or `Bytes` needs a second allocation.
-        let mut row =
-            Vec::with_capacity(HEADER + 8 * optional.clone().count() + number.len() + rest.len());
-        row.extend_from_slice(&[VERSION, self.value.kind() as u8, flags]);
-        row.extend_from_slice(&self.change.to_be_bytes());
+        let mut front = SmallVec::<u8, BEFORE_VALUE>::new();
+        front.extend_from_slice_copy(&[VERSION, self.value.kind() as u8, flags]);
+        front.extend_from_slice_copy(&self.change.to_be_bytes());
         for field in optional {
-            row.extend_from_slice(&field.to_be_bytes());
+            front.extend_from_slice_copy(&field.to_be_bytes());
         }
-        row.extend_from_slice(number);
-        row.extend_from_slice(rest);
-        row.into()
+        front.extend_from_slice_copy(number);
+        with(&front[..], rest)
     }
 
     /// Decodes a row.

@@ -179,10 +179,13 @@ impl Awaited {
     }
 
     /// Records a change of a collection in every set that awaits its key, and wakes their polls.
-    pub(crate) fn notify_changed(&self, key: &Bytes) {
+    pub(crate) fn notify_changed(&self, key: &[u8]) {
         if self.has_any.load(Relaxed) {
             let state = &mut *lock(&self.state);
-            for id in state.by_key.get(key).into_iter().flatten() {
+            let Some((key, ids)) = state.by_key.get_key_value(key) else {
+                return;
+            };
+            for id in ids {
                 state.sets.entry(*id).and_modify(|set| set.change(key));
             }
         }
@@ -240,7 +243,7 @@ mod tests {
             assert_eq!(poll(3, 3), Some((3, Vec::new())));
             ["a", "other"]
                 .into_iter()
-                .for_each(|key| awaited.notify_changed(&key.into()));
+                .for_each(|key| awaited.notify_changed(key.as_bytes()));
             assert_eq!(poll(3, 3), Some((4, vec!["a".into()])));
 
             assert_eq!(poll(4, 4), None, "it has missed an interest");

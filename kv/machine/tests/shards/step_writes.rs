@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, done};
 use super::group::Group;
+use super::shares;
 use bytes::Bytes;
 use kv_machine::command::{Command, Enter};
 use kv_machine::state::to_runs;
@@ -65,4 +66,53 @@ fn what_a_run_changes_between_the_passes_of_a_move_arrives() {
     run(cluster.owner(), None, vec![append("late".into())]);
     cluster.hand_over(1);
     assert_eq!(cluster.redis(None, "get late"), Reply::bulk("x"));
+}
+
+/// Appends that each create a key, all in one shard of [`shares::group`].
+fn creations(count: usize) -> Vec<AtomicWrite> {
+    let tag = String::from_utf8_lossy(&key(0)).into_owned();
+    Vec::from_iter((0..count).map(|n| append(format!("{{{tag}}}{n}").into())))
+}
+
+#[test]
+fn an_entry_stores_the_size_of_a_shard_once() {
+    let mut group = shares::group();
+    let measure = |group: &Group| (group.members[0].rows.work(), group.members[0].rows.bytes());
+    let (work, bytes) = measure(&group);
+    run(&mut group, None, creations(100));
+    let (work_after, bytes_after) = measure(&group);
+    // A row that is replaced counts twice: when it is written, and when it is subtracted.
+    let replaced = ((work_after - work) - (bytes_after - bytes)) / 2;
+    assert!(replaced < 20, "{replaced} bytes of rows were replaced");
+    group.restart(0);
+    assert_eq!(group.page().shards[0].keys, 100);
+}
+
+#[test]
+fn the_quota_counts_the_size_of_a_shard_as_the_writes_before_have_left_it() {
+    let mut group = shares::group();
+    let disks = [(1, group.members[0].rows.bytes() + 2000)].into();
+    done(&mut group, &Command::Quota { disks });
+    let Response::StepReply(StepReply::Ran(written, None)) = run(&mut group, None, creations(100))
+    else {
+        panic!("the run is stopped");
+    };
+    let used = format!(" {} bytes of its quota", group.members[0].rows.bytes());
+    let refusals = Vec::from_iter(written.into_iter().filter_map(Result::err));
+    assert!((1..90).contains(&refusals.len()), "{refusals:?}");
+    assert!(
+        refusals.iter().all(|why| why.contains(&used)),
+        "{refusals:?}"
+    );
+}
+
+#[test]
+fn a_write_of_many_keys_sees_its_own_changes_of_each() {
+    let ops = Vec::from_iter(creations(20).into_iter().flat_map(|write| write.0));
+    let twice = AtomicWrite([&ops[..], &ops[..]].concat());
+    let outcomes = [1, 2]
+        .map(|len| vec![Outcome::Written { len }; 20])
+        .concat();
+    let ran = Response::StepReply(StepReply::Ran(vec![Ok(outcomes)], None));
+    assert_eq!(run(&mut shares::group(), None, vec![twice]), ran);
 }

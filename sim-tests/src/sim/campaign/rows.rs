@@ -177,7 +177,7 @@ impl Belonging {
                 let bytes = name.len() + head.value.counted();
                 sum.add(bytes as u64, head.deadline.is_some());
                 let deadline = head.due();
-                if !indices(deadline, key).all(|row| self.deadlines.remove(&row)) {
+                if !indices(deadline, key).all(|row| self.deadlines.remove(&row[..])) {
                     return Err(format!("a key whose {deadline:?} is not in the index"));
                 }
             }

@@ -11,6 +11,8 @@ use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Kind, Now, database};
 use kv_wire::feed::{Entry, Event, TransactionId};
 use kv_wire::txn::Audience;
+use raft::store::Key;
+use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -27,7 +29,7 @@ pub struct Report<'a> {
     pub(crate) entries: Vec<Addressed>,
     /// The collections that have changed, for commands that block. Each with whether an index may
     /// have it, before or now.
-    pub(crate) collections: Vec<(Bytes, bool)>,
+    pub(crate) collections: SmallVec<(Key, bool), 1>,
     /// For expiry: the earliest new deadline, in log time and as a wall-clock time.
     pub(crate) earliest: [Option<u64>; 2],
     /// The changed keys of databases that evict, each with its size before and now. 0: it has no
@@ -50,6 +52,11 @@ impl Subscribers<'_> {
     pub(crate) fn classes(self) -> Classes {
         let heard = self.0.filter(|feed| !feed.servers.is_empty());
         heard.map(|feed| feed.setting.classes).unwrap_or_default()
+    }
+
+    /// Whether any subscription takes the messages of a channel.
+    pub(crate) fn listen_to(self, channel: &Bytes, sharded: bool) -> bool {
+        (self.0).is_some_and(|feed| feed.listeners(channel, sharded).next().is_some())
     }
 
     pub(crate) fn subscribers(self, channel: &Bytes, sharded: bool) -> u64 {

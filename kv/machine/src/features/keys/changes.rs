@@ -18,14 +18,17 @@ use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// So many keys of a write are found by comparing each, and further ones in an index.
+const FEW_KEYS: usize = 8;
+
 /// The keys of a copy of a shard during a write. The write sees its own changes. Nothing is stored
 /// before [`Changes::store`], so a write that fails has no effect.
 pub struct Changes<'a> {
     pub(super) rows: &'a mut Rows,
     pub(super) target: Target,
     budget: Budget,
-    pub(super) touched: SmallVec<Touched, 1>,
-    /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
+    pub(super) touched: SmallVec<Touched, 2>,
+    /// Where each key after the first [`FEW_KEYS`] is in `touched`.
     positions: BTreeMap<Bytes, usize>,
     subscribers: Subscribers<'a>,
     pub(super) notes: Vec<Note>,
@@ -67,6 +70,13 @@ impl<'a> Changes<'a> {
         self.budget.copied
     }
 
+    /// Drops all changes.
+    pub(super) fn clear(&mut self) {
+        self.touched.clear();
+        self.positions.clear();
+        self.notes.clear();
+    }
+
     fn touch(&mut self, key: &Bytes) -> Result<&mut Touched, Failure> {
         let position = self.position(key)?;
         Ok(&mut self.touched[position])
@@ -74,16 +84,16 @@ impl<'a> Changes<'a> {
 
     /// Where a key is in `touched`. The first access reads its row.
     fn position(&mut self, key: &Bytes) -> Result<usize, Failure> {
-        if self
-            .touched
-            .first()
-            .is_some_and(|first| client_key(&first.data) == key)
-        {
-            return Ok(0);
+        let mut few = self.touched.iter().take(FEW_KEYS);
+        let found = few.position(|touched| client_key(&touched.data) == key);
+        match found.or_else(|| self.positions.get(key).copied()) {
+            Some(position) => Ok(position),
+            None => self.load(key),
         }
-        if let Some(position) = self.positions.get(key) {
-            return Ok(*position);
-        }
+    }
+
+    /// Reads the row of a key into `touched`, and returns its position there.
+    fn load(&mut self, key: &Bytes) -> Result<usize, Failure> {
         self.budget.key()?;
         let data = self.target.data(key);
         let row = self.rows.get(&data)?;
@@ -105,7 +115,7 @@ impl<'a> Changes<'a> {
             only_groups: false,
             created: false,
         });
-        if position > 0 {
+        if position >= FEW_KEYS {
             self.positions.insert(key.clone(), position);
         }
         Ok(position)
@@ -302,7 +312,10 @@ impl KeyspaceMut for Changes<'_> {
                 (before.collection, std::mem::take(&mut before.pages));
         }
         value.kind = patch.kind;
-        value.pages.extend(patch.pages);
+        match value.pages.is_empty() {
+            true => value.pages = patch.pages,
+            false => value.pages.extend(patch.pages),
+        }
         self.replace(key, Some(value)).map(drop)
     }
 
@@ -352,9 +365,11 @@ impl KeyspaceMut for Changes<'_> {
     }
 
     fn publish(&mut self, message: &Message) -> u64 {
-        self.notes.push(Note::Published(message.clone()));
-        self.subscribers
-            .subscribers(&message.channel, message.sharded)
+        let (channel, sharded) = (&message.channel, message.sharded);
+        if self.subscribers.listen_to(channel, sharded) {
+            self.notes.push(Note::Published(message.clone()));
+        }
+        self.subscribers.subscribers(channel, sharded)
     }
 }
 

@@ -14,9 +14,11 @@ mod front;
 pub(crate) mod listing;
 mod lists;
 mod paged;
+pub(crate) mod peeked;
 pub(crate) mod plain;
 pub(crate) mod reading;
 pub(crate) mod returns;
+mod sizes;
 mod storing;
 mod touched;
 mod usage;
@@ -37,16 +39,16 @@ use eviction::Weight;
 use front::Front;
 use raft::store::{Rows, StoreError};
 use returns::Returns;
+use sizes::Unstored;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use usage::Usage;
 
 /// The keys of the shards that are not Absent.
 pub(crate) struct Keys {
     copies: ByShard<KeySummary>,
-    /// Shards whose size differs from its row. Only while an entry is applied.
-    unstored: BTreeSet<ShardId>,
+    unstored: Unstored,
     /// Where the row of a plain `SET` is put together.
     pub(crate) row: Vec<u8>,
     /// Whether any shard has an index.
@@ -99,7 +101,7 @@ impl Keys {
     pub(crate) fn new(shared: Arc<MemberShared>) -> Keys {
         Keys {
             copies: ByShard::default(),
-            unstored: BTreeSet::new(),
+            unstored: Unstored::default(),
             row: Vec::new(),
             is_indexed: false,
             rewritten: Vec::new(),
@@ -187,6 +189,18 @@ impl Keys {
         &mut self,
         feeds: &mut Feeds,
         rows: &mut Rows,
+        target: Target,
+        change: impl FnOnce(&mut Rows, &mut Counters, &mut Report) -> Result<(T, bool), StoreError>,
+    ) -> Result<T, StoreError> {
+        let changed = self.changing_unstored(feeds, rows, target, change)?;
+        self.store_sizes(rows).map(|()| changed)
+    }
+
+    /// Like [`Keys::changing`], but leaves the new size to [`Keys::store_sizes`].
+    fn changing_unstored<T>(
+        &mut self,
+        feeds: &mut Feeds,
+        rows: &mut Rows,
         Target { shard, now, .. }: Target,
         change: impl FnOnce(&mut Rows, &mut Counters, &mut Report) -> Result<(T, bool), StoreError>,
     ) -> Result<T, StoreError> {
@@ -200,15 +214,15 @@ impl Keys {
             is_news |= earliest.is_some_and(|ms| front.admit(ms));
         }
         if here.counters != before {
-            rows.put_hot(&keys::counters(shard), &here.counters.to_row())?;
+            self.unstored.insert(shard);
         }
         self.weigh_changes(shard, &report);
         if expires && is_news {
             self.shared.expires();
         }
-        for (key, is_document) in report.collections {
-            self.note_rewritten(is_document, shard, &key, false);
-            self.shared.awaited().notify_changed(&key);
+        for (key, is_document) in report.collections.iter() {
+            self.note_rewritten(*is_document, shard, key, false);
+            self.shared.awaited().notify_changed(key);
         }
         feeds.announce(rows, shard, now.log_ms, report.entries)?;
         Ok(changed)

@@ -1,16 +1,12 @@
-//! The short way of a plain `SET`: one lookup, no allocation, and one row with the size of the
-//! shard for many of them. It stores the same rows as [`Changes`](super::changes::Changes).
+//! The short way of a plain `SET`: one lookup and no allocation. It stores the same rows as
+//! [`Changes`](super::changes::Changes).
 
 use super::Keys;
-use crate::formats::row::Row;
 use crate::formats::sets::PlainSet;
 use crate::formats::state::Counters;
 use crate::formats::target::Target;
-use crate::formats::{keys, value};
+use crate::formats::value;
 use raft::store::{Rows, StoreError};
-
-/// Most bytes by which the row with the size of a shard makes the state grow.
-const SIZE_ROW: u64 = 128;
 
 /// Sets a key that nobody hears of, and returns whether the size of its shard has changed. `None`:
 /// it has a deadline or further rows, and nothing is changed. `row` is only a buffer.
@@ -46,7 +42,7 @@ pub(crate) fn set_plainly(
 
 impl Keys {
     /// Sets a free key of a served shard without a feed. False: the key has a deadline or further
-    /// rows, and nothing is changed. [`Keys::store_sizes`] must come before any other change.
+    /// rows, and nothing is changed. It leaves the new size to [`Keys::store_sizes`].
     pub(crate) fn overwrite(
         &mut self,
         rows: &mut Rows,
@@ -63,18 +59,5 @@ impl Keys {
             self.unstored.insert(target.shard);
         }
         Ok(has_resized.is_some())
-    }
-
-    /// Stores the sizes that plain `SET`s have changed.
-    pub(crate) fn store_sizes(&mut self, rows: &mut Rows) -> Result<(), StoreError> {
-        while let Some(shard) = self.unstored.pop_first() {
-            rows.put_hot(&keys::counters(shard), &self.counters(shard).to_row())?;
-        }
-        Ok(())
-    }
-
-    /// Most bytes that [`Keys::store_sizes`] adds.
-    pub(crate) fn unstored_bytes(&self) -> u64 {
-        self.unstored.len() as u64 * SIZE_ROW
     }
 }

@@ -6,13 +6,14 @@ use crate::features::feeds::report::Report;
 use crate::formats::keys::Due;
 use crate::formats::ledger::Newer;
 use crate::formats::state::Counters;
+use crate::formats::target::Target;
 use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces};
 use crate::formats::{absence, keys};
 use bytes::Bytes;
 use kv_redis::Kind;
 use kv_redis::collection::CUT_PAGE;
 use kv_redis::level::{COLLECTIONS, CUT_PAGES, REFINED_EXPIRY};
-use raft::store::StoreError;
+use raft::store::{Key, Rows, StoreError};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -21,60 +22,84 @@ use std::ops::Range;
 const AFTER_THE_DATE_MS: u64 = 250;
 
 impl Changes<'_> {
-    /// Stores and reports all changes, and updates the size of the shard. Returns whether a key now
-    /// expires earlier than before, or pages are to be deleted.
+    /// Stores and reports all changes, and updates the size of the shard. Afterwards there are no
+    /// changes. Returns whether a key now expires earlier than before, or pages are to be deleted.
     ///
     /// # Errors
     /// The disk failed, or its data are damaged.
     pub fn store(
-        mut self,
+        &mut self,
         counters: &mut Counters,
         report: &mut Report<'_>,
     ) -> Result<bool, StoreError> {
-        self.dig_graves(report)?;
+        let mut writer = Writer {
+            rows: &mut *self.rows,
+            target: &self.target,
+        };
+        writer.dig_graves(&self.touched, report)?;
         let mut expires = false;
-        for mut touched in std::mem::take(&mut self.touched) {
-            if touched.changed {
-                count(counters, client_key(&touched.data), &touched);
-                let before = touched.before.as_ref().and_then(Head::expires);
-                if let Some(new) = touched.now.as_mut().and_then(|now| now.deadline.as_mut())
-                    && new.unix_ms.is_some()
-                    && Some(*new) != before
-                    && self.target.level >= REFINED_EXPIRY
-                {
-                    new.log_ms = new.log_ms.saturating_add(AFTER_THE_DATE_MS);
-                }
-                let (old, new) = touched.dues();
-                let lasts = touched.now.is_some() && new == Due::default();
-                self.target.show_change(client_key(&touched.data), lasts);
-                let left = |of: Option<u64>| of.unwrap_or(u64::MAX);
-                expires |=
-                    left(new.log_ms) < left(old.log_ms) || left(new.unix_ms) < left(old.unix_ms);
-                if new != old {
-                    report.expires(new);
-                }
-                if self.target.level >= COLLECTIONS {
-                    self.store_existence(&touched, counters)?;
-                    self.store_pages(&mut touched, counters, report)?;
-                }
-                if let Some(heat) = report.heat {
-                    heat.note(client_key(&touched.data), true);
-                }
-                if report.is_heard() {
-                    touched.report(&self.target, report);
-                }
-                self.store_key(touched)?;
-            }
+        for touched in self.touched.iter_mut().filter(|touched| touched.changed) {
+            expires |= writer.store(touched, counters, report)?;
         }
         self.notes.iter().for_each(|note| report.note(note));
+        self.clear();
         Ok(expires || report.has_graves)
+    }
+}
+
+/// Writes the rows of changed keys.
+struct Writer<'a> {
+    rows: &'a mut Rows,
+    target: &'a Target,
+}
+
+impl Writer<'_> {
+    /// Stores and reports one changed key. Returns whether it now expires earlier than before.
+    fn store(
+        &mut self,
+        touched: &mut Touched,
+        counters: &mut Counters,
+        report: &mut Report<'_>,
+    ) -> Result<bool, StoreError> {
+        count(counters, client_key(&touched.data), touched);
+        let before = touched.before.as_ref().and_then(Head::expires);
+        if let Some(new) = touched.now.as_mut().and_then(|now| now.deadline.as_mut())
+            && new.unix_ms.is_some()
+            && Some(*new) != before
+            && self.target.level >= REFINED_EXPIRY
+        {
+            new.log_ms = new.log_ms.saturating_add(AFTER_THE_DATE_MS);
+        }
+        let [old_ttls, new_ttls] = touched.field_ttls();
+        let are_timed = [old_ttls.is_some(), new_ttls.is_some()];
+        let old = Due::of(before, old_ttls);
+        let new = Due::of(touched.now.as_ref().and_then(|now| now.deadline), new_ttls);
+        let lasts = touched.now.is_some() && new == Due::default();
+        self.target.show_change(client_key(&touched.data), lasts);
+        if new != old {
+            report.expires(new);
+        }
+        if self.target.level >= COLLECTIONS {
+            self.store_existence(touched, counters)?;
+            self.store_pages(touched, are_timed, counters, report)?;
+        }
+        if let Some(heat) = report.heat {
+            heat.note(client_key(&touched.data), true);
+        }
+        if report.is_heard() {
+            touched.report(self.target, report);
+        }
+        self.store_deadline(&touched.data, old, new)?;
+        self.store_key(touched)?;
+        let left = |of: Option<u64>| of.unwrap_or(u64::MAX);
+        Ok(left(new.log_ms) < left(old.log_ms) || left(new.unix_ms) < left(old.unix_ms))
     }
 
     /// Gives up the pages that no key has any more.
-    fn dig_graves(&mut self, report: &mut Report<'_>) -> Result<(), StoreError> {
-        let changed = || self.touched.iter().filter(|touched| touched.changed);
+    fn dig_graves(&mut self, all: &[Touched], report: &mut Report<'_>) -> Result<(), StoreError> {
+        let changed = || all.iter().filter(|touched| touched.changed);
         let mut dead = BTreeSet::new();
-        dead.extend(changed().filter_map(|touched| touched.before.as_ref()?.value.paged()));
+        dead.extend(changed().filter_map(given_up));
         for now in changed().filter_map(|touched| touched.now.as_ref()) {
             dead.remove(&now.collection);
         }
@@ -84,10 +109,12 @@ impl Changes<'_> {
         })
     }
 
-    /// Stores the pages of a key, and its share in the ledger.
+    /// Stores the pages of a key, and its share in the ledger. `are_timed`: whether it has fields
+    /// with deadlines, before the write and now.
     fn store_pages(
         &mut self,
         touched: &mut Touched,
+        are_timed: [bool; 2],
         counters: &mut Counters,
         report: &mut Report<'_>,
     ) -> Result<(), StoreError> {
@@ -102,9 +129,10 @@ impl Changes<'_> {
         ];
         self.target
             .count(self.rows, key, counters.keys, deadlines)?;
-        let was_newer = before.and_then(|before| before.value.newer());
+        let [was_timed, is_timed] = are_timed;
+        let was_newer =
+            before.and_then(|of| Newer::of(of.value.kind(), of.value.is_paged_string(), was_timed));
         let is_paged = touched.now.as_ref().is_some_and(|now| now.is_paged);
-        let is_timed = touched.now.as_ref().and_then(Value::field_ttls).is_some();
         let is_newer =
             (touched.now.as_ref()).and_then(|now| Newer::of(now.kind, is_paged, is_timed));
         ledger.count_newer(self.rows, key, [was_newer, is_newer])?;
@@ -112,7 +140,7 @@ impl Changes<'_> {
         if was_one || (touched.now.as_ref()).is_some_and(|now| now.kind != Kind::String) {
             let kinds = before.map(|head| head.value.kind()).into_iter();
             let mut kinds = kinds.chain(touched.now.as_ref().map(|now| now.kind));
-            (report.collections).push((Bytes::copy_from_slice(key), kinds.any(Kind::is_document)));
+            (report.collections).push((Key::from(key), kinds.any(Kind::is_document)));
         }
         let has_pages = |now: &&mut Value| now.kind != Kind::String || is_paged;
         let Some(now) = touched.now.as_mut().filter(has_pages) else {
@@ -156,26 +184,17 @@ impl Changes<'_> {
         absence::deleted(self.rows, shard, incarnation, bucket, version)
     }
 
-    fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
-        let (old_due, new_due) = touched.dues();
-        self.store_deadline(&touched.data, old_due, new_due)?;
+    /// Stores the row and the pieces of a key. It takes their bytes out of `touched`.
+    fn store_key(&mut self, touched: &mut Touched) -> Result<(), StoreError> {
         let noticed = touched.noticed();
-        let Touched {
-            data,
-            row,
-            before,
-            now,
-            ..
-        } = touched;
-        let key = client_key(&data);
-        let deadline = now.as_ref().and_then(|now| now.deadline);
-
-        let old = before.as_ref().map_or(0, |before| before.value.pieces());
-        let head = self.rows.known(&data, row);
-        let Some(mut now) = now else {
+        let key = client_key(&touched.data);
+        let old = (touched.before.as_ref()).map_or(0, |before| before.value.pieces());
+        let head = self.rows.known(&touched.data, touched.row.take());
+        let Some(now) = &mut touched.now else {
             head.remove();
             return self.drop_pieces(key, 0..old);
         };
+        let deadline = now.deadline;
         let whole = now.len <= PIECE_BYTES || now.is_paged;
         let value = match now.pieces.first_mut() {
             _ if now.is_paged => Stored::Paged(now.collection, now.len),
@@ -194,13 +213,13 @@ impl Changes<'_> {
             unix_ms: deadline.and_then(|at| at.unix_ms),
             value,
         };
-        head.set(row.to_row());
+        row.store(head);
         if whole {
             return self.drop_pieces(key, 0..old);
         }
-        for (number, piece) in now.pieces {
+        for &(number, ref piece) in now.pieces.iter() {
             // Copied, because the slice would keep the whole request in memory.
-            let piece = Bytes::copy_from_slice(&piece);
+            let piece = Bytes::copy_from_slice(piece);
             let row = &self.target.piece(key, number);
             match number < old {
                 true => self.rows.entry(row)?.set(piece),
@@ -235,6 +254,16 @@ impl Changes<'_> {
         }
         Ok(())
     }
+}
+
+/// The number of the pages that a key had before the write, unless it still has them.
+fn given_up(touched: &Touched) -> Option<u64> {
+    let had = touched.before.as_ref()?.value.paged()?;
+    let is_kept = touched
+        .now
+        .as_ref()
+        .is_some_and(|now| now.collection == had);
+    (!is_kept).then_some(had)
 }
 
 /// Updates the size of a shard for one changed key. An expired key counts until its rows are

@@ -1,7 +1,7 @@
 //! One key during a write: its row before, and its value so far.
 
 use crate::features::feeds::report::Report;
-use crate::formats::keys::{self, Due};
+use crate::formats::keys;
 use crate::formats::target::Target;
 use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces, span};
 use bytes::Bytes;
@@ -88,10 +88,6 @@ impl Value {
         )
     }
 
-    pub(super) fn due(&self) -> Due {
-        Due::of(self.deadline, self.field_ttls())
-    }
-
     /// Where a piece is in `pieces`, or where it belongs.
     pub(super) fn changed(&self, number: u32) -> Result<usize, usize> {
         self.pieces.binary_search_by_key(&number, |(n, _)| *n)
@@ -126,12 +122,14 @@ impl Touched {
         (!self.changed || self.only_groups).then(|| before.noticed.unwrap_or(before.change))
     }
 
-    /// Its places in the indices of deadlines, before the write and now.
-    pub(super) fn dues(&self) -> (Due, Due) {
-        (
-            self.before.as_ref().map(Head::due).unwrap_or_default(),
-            self.now.as_ref().map(Value::due).unwrap_or_default(),
-        )
+    /// When its fields expire, before the write and now.
+    pub(super) fn field_ttls(&self) -> [Option<Lifetimes>; 2] {
+        [
+            self.before
+                .as_ref()
+                .and_then(|head| head.value.field_ttls()),
+            self.now.as_ref().and_then(Value::field_ttls),
+        ]
     }
 
     /// Whether it is a string of some length that begins with its former value.

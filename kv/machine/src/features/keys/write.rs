@@ -114,7 +114,8 @@ pub fn is_flush(ops: &[Op]) -> bool {
 }
 
 impl Keys {
-    /// Executes operations on a shard that is served here, and whose keys are free.
+    /// Executes operations on a shard that is served here, and whose keys are free. It leaves the
+    /// new size of the shard to [`Keys::store_sizes`].
     pub(crate) fn write(
         &mut self,
         feeds: &mut Feeds,
@@ -123,7 +124,7 @@ impl Keys {
         ops: &[Op],
         allowance: &mut Allowance,
     ) -> Result<Vec<Outcome>, StoreError> {
-        self.changing(feeds, rows, target, |rows, counters, report| {
+        self.changing_unstored(feeds, rows, target, |rows, counters, report| {
             let Executed { outcomes, expires } =
                 execute(rows, target, counters, report, ops, allowance)?;
             Ok((outcomes, expires))
