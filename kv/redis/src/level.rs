@@ -109,6 +109,8 @@ pub const COUNTED_COPIES: u32 = 6;
 pub const DELTAS: u32 = 6;
 /// A poll of a stream can be tried as a read, which has its reply if it finds nothing.
 pub const DRY_RUNS: u32 = 6;
+/// A shared query answers reads of keys in several shards, and returns versions for a snapshot.
+pub const GROUP_READS: u32 = 6;
 /// A shard that follows a Redis refuses other writers, and its TTLs count down while it is paused.
 pub const GUARDED_FOLLOWING: u32 = 6;
 /// Each term begins with the clocks of the members, so deadlines run through an outage.
