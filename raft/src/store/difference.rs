@@ -45,7 +45,7 @@ impl Rows {
         let shared = |part: &Part, other: &Base| if shares { shared(part, other) } else { 0 };
         let skip_old = |part: &Part| shared(part, &self.base);
         let skip_new = |part: &Part| shared(part, &older.base);
-        let (old_overlays, new_overlays) = (older.ordered(), self.ordered());
+        let (old_overlays, new_overlays) = (older.ordered(span), self.ordered(span));
         let mut old_rows = older.merged(&old_overlays, span, &skip_old);
         let mut new_rows = self.merged(&new_overlays, span, &skip_new);
         let (mut old, mut new) = (old_rows.next().transpose()?, new_rows.next().transpose()?);

@@ -3,7 +3,8 @@
 //! A flush freezes the overlay, and so does a pin, which then shares it with the store. The next
 //! flush writes all that are there.
 
-use super::layer::{Change, Hides, Layer};
+use super::layer::{Change, Layer};
+use super::slots::Hides;
 use std::sync::Arc;
 
 /// With so many that wait, a flush is due: a key that is in none costs a lookup in each.

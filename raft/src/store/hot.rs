@@ -7,9 +7,12 @@
 //! The table uses the hash of the key that the digest needs anyway. That one is not secret, but
 //! clients do not choose these keys, and [`MAX_ROWS`] bounds a search.
 
-use super::family::{FAMILY_LEN, Family};
+use super::family::Family;
 use super::key::Key;
-use super::layer::{Hides, ROW_OVERHEAD};
+use super::kinds::Kinds;
+use super::layer::ROW_OVERHEAD;
+use super::runs::Span;
+use super::slots::Hides;
 use super::totals::{HashedKey, Summand};
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -61,13 +64,8 @@ pub(super) struct HotRows {
     table: IndexMap<HotRow, (), ()>,
     bytes: usize,
     order: Order,
-    /// A bit for the last byte of each family that has had a row here. Most kinds never have one.
-    kinds: u64,
-}
-
-/// See [`HotRows::kinds`].
-fn kind(family: Family) -> u64 {
-    1 << (family.start()[FAMILY_LEN - 1] % 64)
+    /// The kinds that have had a row here. Most never have one, and then nothing is searched.
+    kinds: Kinds,
 }
 
 /// What reads of ranges have done since a row was last added or removed.
@@ -88,13 +86,19 @@ impl HotRows {
         self.bytes
     }
 
-    pub(super) fn get(&self, key: HashedKey<'_>) -> Option<&[u8]> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        if !self.kinds.overlap(Kinds::of(key)) {
+            return None;
+        }
         let table = self.table.raw_entry_v1();
-        let (row, ()) = table.from_hash(key.hash, |row| *row.key == *key.bytes)?;
+        let (row, ()) = table.from_hash(HashedKey::new(key).hash, |row| *row.key == *key)?;
         Some(&row.value)
     }
 
     fn occupied(&mut self, key: HashedKey<'_>) -> Option<RawOccupiedEntryMut<'_, HotRow, (), ()>> {
+        if !self.kinds.overlap(Kinds::of(key.bytes)) {
+            return None;
+        }
         let table = self.table.raw_entry_mut_v1();
         match table.from_hash(key.hash, |row| *row.key == *key.bytes) {
             RawEntryMut::Occupied(found) => Some(found),
@@ -111,7 +115,7 @@ impl HotRows {
             hides,
         };
         self.bytes += row.bytes();
-        self.kinds |= Family::of(key.bytes).map_or(0, kind);
+        self.kinds = self.kinds.with(Kinds::of(key.bytes));
         self.order = Order::default();
         let table = self.table.raw_entry_mut_v1();
         let RawEntryMut::Vacant(free) = table.from_hash(key.hash, |_| false) else {
@@ -144,10 +148,8 @@ impl HotRows {
 
     /// Removes the rows of a family.
     pub(super) fn drop_family(&mut self, family: Family) {
-        if self.kinds & kind(family) != 0 {
-            for (key, _) in Vec::from_iter(self.range(family.start(), &family.end())) {
-                self.remove(HashedKey::new(&key));
-            }
+        for (key, _) in Vec::from_iter(self.range(family.start(), &family.end())) {
+            self.remove(HashedKey::new(&key));
         }
     }
 
@@ -163,7 +165,9 @@ impl HotRows {
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
         let before_end = |key: &[u8]| to.is_empty() || key < to;
-        let positions = if self.order.reads.fetch_add(1, Ordering::Relaxed) < SCANS {
+        let positions = if !self.kinds.overlap(Kinds::within(Span::new(from, to))) {
+            Vec::new()
+        } else if self.order.reads.fetch_add(1, Ordering::Relaxed) < SCANS {
             self.sort(|key| from <= key && before_end(key))
         } else {
             let all = self.order.sorted.get_or_init(|| self.sort(|_| true));

@@ -2,29 +2,26 @@
 //!
 //! A layer is a hash table, because the write of a client needs no order. Keys are sorted when
 //! somebody asks for them in order: by the flush, on its own thread, and by a read of a range.
-//!
-//! The hash function has a random key, so clients cannot choose keys that collide. Nothing that a
-//! layer returns depends on it. All layers share it, so a lookup hashes its key once.
 
 use super::arena::{Arena, NewValue, Value};
 use super::family::{Family, Holes};
 use super::key::Key;
+use super::kinds::Kinds;
+use super::order::{self, Order};
+use super::runs::Span;
+use super::slots::{Hides, Position, Slot, Slots, Sought};
 use super::totals::Summand;
-use bytes::Bytes;
-use indexmap::IndexMap;
-use indexmap::map::raw_entry_v1::{RawEntryApiV1, RawEntryMut};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::hint::black_box;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use world::sync::lock;
 
 /// Bytes of memory that a row takes besides its key and value: its place in the table, and an
 /// allocation. A read of a range adds a second copy of the key, which is not counted.
 pub(super) const ROW_OVERHEAD: usize = 128;
 
-/// Fewer slots are removed one by one, and more in a pass over the table.
+/// Fewer slots are removed from the order one by one. With more, it is given up.
 const FEW: usize = 4 << 10;
 
 /// Keys that are [found together](Layer::find_each) without an allocation.
@@ -36,54 +33,15 @@ pub(super) type Open<'a> = SmallVec<(usize, Sought<'a>), AT_ONCE>;
 /// The key of a changed row, and its value. `None`: the row is removed.
 pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);
 
-/// The length of the value in the layers below that a change hides. `None`: they have no such row.
-pub(super) type Hides = Option<u32>;
-
-/// A change of one row.
-struct Slot {
-    /// `None`: the row is removed, and this hides one in a layer below.
-    value: Option<Value>,
-    /// [`Summand::hash`] of the row. With it, a value can be replaced without being read.
-    hash: u64,
-    /// If it hides nothing, removing the row leaves no slot.
-    hides: Hides,
-}
-
 /// Changes that hide the rows of the layers below.
 #[derive(Default)]
 pub(super) struct Layer {
-    /// Has no hasher of its own: see [`Sought`].
-    map: IndexMap<Key, Slot, ()>,
+    slots: Slots,
     arena: Arena,
-    /// The keys at the first `sorted.len()` positions of `map`. Readers share it once it has all,
-    /// so it is never copied.
-    sorted: Mutex<Arc<BTreeSet<Key>>>,
+    order: Mutex<Order>,
     bytes: usize,
     /// The families that are hidden in the layers below.
     pub(super) dropped: Holes,
-}
-
-/// A key with its place in the table of any layer.
-#[derive(Clone, Copy)]
-pub(super) struct Sought<'a> {
-    key: &'a [u8],
-    hash: u64,
-}
-
-impl<'a> Sought<'a> {
-    /// Keys that differ only in their last three bits are neighbours in the table. So rows that are
-    /// numbered, such as pieces, share lines of the processor's cache.
-    pub(super) fn new(key: &'a [u8]) -> Sought<'a> {
-        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        let (last, rest) = key.split_last().unwrap_or((&0, key));
-        let mut hasher = HASHER.build_hasher();
-        hasher.write(rest);
-        hasher.write_u8(last >> 3);
-        // The lowest bits choose the place. The highest tell neighbours apart.
-        let low = u64::from(last & 7);
-        let hash = hasher.finish() ^ low ^ (low << 61);
-        Sought { key, hash }
-    }
 }
 
 impl Layer {
@@ -94,13 +52,8 @@ impl Layer {
 
     /// The same, with the [`Summand::hash`] of the row.
     pub(super) fn find(&self, sought: Sought<'_>) -> Option<(Option<&Value>, u64)> {
-        let slot = &self.map[self.position(sought)?];
+        let slot = &self.slots[self.slots.find(sought)?];
         Some((slot.value.as_ref(), slot.hash))
-    }
-
-    fn position(&self, Sought { key, hash }: Sought<'_>) -> Option<usize> {
-        let table = self.map.raw_entry_v1();
-        table.index_from_hash(hash, |found| found[..] == *key)
     }
 
     /// Hands the values of keys to `found`, and leaves those that the layers below decide.
@@ -112,26 +65,24 @@ impl Layer {
         open: &mut Open<'_>,
         mut found: impl FnMut(usize, &'a Value),
     ) {
-        let table = || self.map.raw_entry_v1();
-        let guess = |(_, sought): &(_, Sought)| table().index_from_hash(sought.hash, |_| true);
-        let guesses = SmallVec::<_, AT_ONCE>::from_iter(open.iter().map(guess));
-        for (key, slot) in guesses.iter().filter_map(|at| self.map.get_index((*at)?)) {
-            black_box((key.first().copied(), slot.value.is_some()));
+        let guesses = open.iter().map(|(_, sought)| self.slots.guess(*sought));
+        let guesses = SmallVec::<_, AT_ONCE>::from_iter(guesses);
+        for position in guesses.iter().flatten() {
+            touch(&self.slots[*position]);
         }
-        let mut guesses = guesses.iter().map(|at| self.map.get_index((*at)?));
+        let mut guesses = guesses.iter().map(|at| Some(&self.slots[(*at)?]));
         open.retain(|&(number, sought)| {
             let change =
                 guesses
                     .next()
                     .flatten()
-                    .and_then(|(key, slot)| match key[..] == *sought.key {
+                    .and_then(|slot| match slot.key[..] == *sought.key {
                         true => Some(slot.value.as_ref()),
                         false => Some(self.find(sought)?.0),
                     });
-            change
-                .flatten()
-                .into_iter()
-                .for_each(|value| found(number, value));
+            if let Some(Some(value)) = change {
+                found(number, value);
+            }
             change.is_none() && self.dropped.hidden(sought.key) == 0
         });
     }
@@ -139,7 +90,7 @@ impl Layer {
     /// Looks a key up once, for reading and for changing it.
     pub(super) fn entry<'a>(&'a mut self, key: &'a [u8]) -> LayerEntry<'a> {
         let sought = Sought::new(key);
-        let position = self.position(sought);
+        let position = self.slots.find(sought);
         LayerEntry {
             layer: self,
             sought,
@@ -149,25 +100,18 @@ impl Layer {
 
     /// Removes the changes of a family, and hides it in the layers below.
     pub(super) fn drop_family(&mut self, family: Family) {
-        let (ordered, end) = (self.ordered(), family.end());
+        let end = family.end();
+        let ordered = self.ordered(Span::new(family.start(), &end));
         let keys = ordered.range(family.start(), &end).take(FEW);
-        let keys: Vec<Key> = keys.map(|(key, _)| Key::from(key)).collect();
+        let mut keys: Vec<Key> = keys.map(|(key, _)| Key::from(key)).collect();
         drop(ordered);
-        if keys.len() < FEW {
-            for key in keys {
-                self.entry(&key).vacate();
-            }
-        } else {
-            self.map.retain(|key, slot| {
-                let stays = Family::of(key) != Some(family);
-                if !stays {
-                    let value = slot.value.as_ref().map_or(0, |value| value.len());
-                    self.bytes -= key.len() + value + ROW_OVERHEAD;
-                    self.arena.assign(&mut slot.value, None::<Bytes>);
-                }
-                stays
-            });
-            self.sorted = Mutex::default();
+        if keys.len() == FEW {
+            self.order = Mutex::default();
+            let all = self.slots.iter().map(|slot| &slot.key);
+            keys = Vec::from_iter(all.filter(|key| Family::of(key) == Some(family)).cloned());
+        }
+        for key in keys {
+            self.entry(&key).vacate();
         }
         self.dropped.insert(family, 1);
         self.bytes += ROW_OVERHEAD;
@@ -175,7 +119,7 @@ impl Layer {
 
     /// Makes space for this number of further rows.
     pub(super) fn reserve(&mut self, rows: usize) {
-        self.map.reserve(rows);
+        self.slots.reserve(rows);
     }
 
     /// Bytes of memory, estimated.
@@ -185,74 +129,67 @@ impl Layer {
 
     /// Number of changed rows.
     pub(super) fn rows(&self) -> usize {
-        self.map.len()
+        self.slots.len()
     }
 
     /// All changes in key order. Each call sorts them.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Change<'_>, Hides)> {
-        let all = self.sort_from(0);
-        all.map(|(key, slot)| ((&key[..], slot.value.as_ref()), slot.hides))
+        let mut rest = order::sort(self.slots.iter()).into_iter();
+        std::iter::from_fn(move || {
+            // In key order, the slots are scattered. Some are read ahead, so their waits overlap.
+            if rest.len().is_multiple_of(AT_ONCE) {
+                for slot in rest.as_slice().iter().take(AT_ONCE) {
+                    touch(slot);
+                    black_box(slot.value.as_ref().and_then(|value| value.first().copied()));
+                }
+            }
+            let slot = rest.next()?;
+            Some(((&slot.key[..], slot.value.as_ref()), slot.hides))
+        })
     }
 
-    /// A view for reading ranges. Sorts the keys that were added since the last call.
-    pub(super) fn ordered(&self) -> Ordered<'_> {
-        let mut sorted = lock(&self.sorted);
-        if sorted.len() < self.map.len() {
-            let sorted = Arc::make_mut(&mut sorted);
-            let added = self.sort_from(sorted.len());
-            let added = added.map(|(key, _)| key.clone());
-            match sorted.is_empty() {
-                // Builds the tree without a search per key.
-                true => *sorted = added.collect(),
-                false => sorted.extend(added),
-            }
-        }
+    /// A view for reading ranges within a span. Sorts the keys of its kinds that were added since
+    /// the last call.
+    pub(super) fn ordered(&self, span: Span<'_>) -> Ordered<'_> {
         Ordered {
             layer: self,
-            sorted: sorted.clone(),
+            sorted: lock(&self.order).sorted(&self.slots, Kinds::within(span)),
         }
     }
 
-    /// The slots from a position of the table on, in key order.
-    fn sort_from(&self, position: usize) -> impl Iterator<Item = (&Key, &Slot)> {
-        let slots = self.map[position..].iter();
-        let mut slots: Vec<_> = slots.map(|(key, slot)| (start(key), key, slot)).collect();
-        slots.sort_unstable_by_key(|(start, key, _)| (*start, *key));
-        slots.into_iter().map(|(_, key, slot)| (key, slot))
+    /// Adds a slot without a value.
+    fn insert(&mut self, sought: Sought<'_>, hides: Hides) -> Position {
+        self.bytes += sought.key.len() + ROW_OVERHEAD;
+        let position = self.slots.insert(sought, hides);
+        let order = self.order.get_mut().unwrap_or_else(PoisonError::into_inner);
+        order.add(&mut self.slots, Kinds::of(sought.key), position);
+        position
     }
 
-    /// Replaces the value of a slot.
-    fn replace(&mut self, position: usize, value: Option<impl NewValue>) {
-        let added = value.as_ref().map_or(0, |value| value.len());
-        let place = &mut self.map[position].value;
-        let removed = place.as_ref().map_or(0, |old| old.len());
-        self.arena.assign(place, value);
-        self.bytes = self.bytes + added - removed;
+    /// Takes the value out of a slot.
+    fn take(&mut self, position: Position) -> Option<Value> {
+        let value = self.slots[position].value.take()?;
+        self.arena.release(&value);
+        self.bytes -= value.len();
+        Some(value)
     }
 
-    /// Removes a slot without a value. The last one takes its position.
-    fn remove_slot(&mut self, position: usize) {
-        let (key, _) = self.map.swap_remove_index(position).expect("it was found");
-        self.bytes -= key.len() + ROW_OVERHEAD;
-        let mut sorted = lock(&self.sorted);
-        if position < sorted.len() {
-            let sorted = Arc::make_mut(&mut sorted);
-            sorted.remove(&key);
-            sorted.extend(self.map.get_index(position).map(|(moved, _)| moved.clone()));
-        }
+    /// Removes a slot without a value.
+    fn remove(&mut self, sought: Sought<'_>, position: Position) {
+        self.bytes -= sought.key.len() + ROW_OVERHEAD;
+        let order = self.order.get_mut().unwrap_or_else(PoisonError::into_inner);
+        order.remove(&mut self.slots, Kinds::of(sought.key), position);
+        self.slots.remove(sought, position);
     }
 }
 
-/// The first 32 bytes of a key as big-endian numbers, filled up with zeros. They decide nearly
-/// every comparison of a sort, which then stays within the processor's cache.
-fn start(key: &[u8]) -> [u64; 4] {
-    let mut start = [[0; 8]; 4];
-    let len = key.len().min(32);
-    start.as_flattened_mut()[..len].copy_from_slice(&key[..len]);
-    start.map(u64::from_be_bytes)
+/// Brings a slot and its key into the processor's cache.
+fn touch(slot: &Slot) {
+    let ends = (slot.key.first().copied(), slot.key.last().copied());
+    black_box((ends, slot.value.is_some(), slot.hash));
 }
 
-/// A layer with all its keys sorted.
+/// A layer whose keys within some span are sorted.
 pub(super) struct Ordered<'a> {
     pub(super) layer: &'a Layer,
     sorted: Arc<BTreeSet<Key>>,
@@ -260,7 +197,7 @@ pub(super) struct Ordered<'a> {
 
 impl Ordered<'_> {
     /// Changes with `from <= key < to` in key order; an empty `to` means to the end. `from` must
-    /// not be above `to`.
+    /// not be above `to`, and both must be within the span.
     pub(super) fn range(
         &self,
         from: &[u8],
@@ -280,18 +217,18 @@ impl Ordered<'_> {
 pub(super) struct LayerEntry<'a> {
     layer: &'a mut Layer,
     pub(super) sought: Sought<'a>,
-    position: Option<usize>,
+    position: Option<Position>,
 }
 
 impl LayerEntry<'_> {
     /// Same as [`Layer::get`].
     pub(super) fn get(&self) -> Option<Option<&Value>> {
-        Some(self.layer.map[self.position?].value.as_ref())
+        Some(self.layer.slots[self.position?].value.as_ref())
     }
 
     /// What the row adds to the totals, if its value is in this layer.
     pub(super) fn summand(&self) -> Option<Summand> {
-        let slot = &self.layer.map[self.position?];
+        let slot = &self.layer.slots[self.position?];
         Some(Summand {
             hash: slot.hash,
             bytes: (self.sought.key.len() + slot.value.as_ref()?.len()) as u64,
@@ -300,19 +237,23 @@ impl LayerEntry<'_> {
 
     /// Sets the row, whose [`Summand::hash`] is `hash`. `hides` counts only if there is no slot:
     /// below a removed row there may still be one.
-    pub(super) fn set(mut self, value: impl NewValue, hash: u64, hides: Hides) {
-        let position = self.position.unwrap_or_else(|| self.insert(hides));
-        self.layer.map[position].hash = hash;
-        self.layer.replace(position, Some(value));
+    pub(super) fn set(self, value: impl NewValue, hash: u64, hides: Hides) {
+        let (layer, sought) = (self.layer, self.sought);
+        let position = self.position.unwrap_or_else(|| layer.insert(sought, hides));
+        let slot = &mut layer.slots[position];
+        layer.bytes += value.len();
+        layer.bytes -= slot.value.as_ref().map_or(0, |old| old.len());
+        slot.hash = hash;
+        layer.arena.assign(&mut slot.value, value);
     }
 
     /// Removes the row, which must exist here or below. Returns the value that this layer had.
-    pub(super) fn remove(mut self, hides: Hides) -> Option<Bytes> {
-        let position = self.position.unwrap_or_else(|| self.insert(hides));
-        let old = self.layer.map[position].value.as_ref().map(Value::to_bytes);
-        self.layer.replace(position, None::<Bytes>);
-        if self.layer.map[position].hides.is_none() {
-            self.layer.remove_slot(position);
+    pub(super) fn remove(self, hides: Hides) -> Option<Value> {
+        let (layer, sought) = (self.layer, self.sought);
+        let position = self.position.unwrap_or_else(|| layer.insert(sought, hides));
+        let old = layer.take(position);
+        if layer.slots[position].hides.is_none() {
+            layer.remove(sought, position);
         }
         old
     }
@@ -321,23 +262,10 @@ impl LayerEntry<'_> {
     /// no slot.
     pub(super) fn vacate(self) -> Option<Hides> {
         let position = self.position?;
-        let hides = self.layer.map[position].hides;
-        self.layer.replace(position, None::<Bytes>);
-        self.layer.remove_slot(position);
+        let hides = self.layer.slots[position].hides;
+        self.layer.take(position);
+        self.layer.remove(self.sought, position);
         Some(hides)
-    }
-
-    /// Adds a slot without a value, and returns its position.
-    fn insert(&mut self, hides: Hides) -> usize {
-        self.layer.bytes += self.sought.key.len() + ROW_OVERHEAD;
-        let table = self.layer.map.raw_entry_mut_v1();
-        let RawEntryMut::Vacant(free) = table.from_hash(self.sought.hash, |_| false) else {
-            unreachable!("no key was asked for");
-        };
-        let (position, value, hash) = (free.index(), None, 0);
-        let slot = Slot { value, hash, hides };
-        free.insert_hashed_nocheck(self.sought.hash, Key::from(self.sought.key), slot);
-        position
     }
 }
 

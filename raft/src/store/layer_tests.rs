@@ -1,5 +1,7 @@
 use super::*;
-use crate::store::arena::{MAX_SHORT, TOLERATED_WASTE};
+use crate::store::arena::{MAX_SHORT, MAX_TINY, TOLERATED_WASTE};
+use crate::store::family::{FAMILY_LEN, FAMILY_TAG};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 fn value() -> Bytes {
@@ -27,7 +29,7 @@ fn keys_are_ordered_bytewise() {
     assert!(layer.iter().map(|((key, _), _)| key).eq(&keys));
     assert!(
         layer
-            .ordered()
+            .ordered(Span::default())
             .range(b"", b"")
             .map(plain)
             .eq(layer.iter().map(|(change, _)| plain(change)))
@@ -39,11 +41,12 @@ fn removing_a_new_row_leaves_no_slot_but_a_row_below_stays_hidden() {
     let mut layer = Layer::default();
     layer.entry(b"new").set(value(), 0, None);
     layer.entry(b"new").set(value(), 0, Some(5));
-    assert_eq!(layer.entry(b"new").remove(Some(5)), Some(value()));
+    let old = layer.entry(b"new").remove(Some(5));
+    assert_eq!(old.map(Value::into_bytes), Some(value()));
     assert!(layer.get(b"new").is_none());
     assert_eq!(layer.bytes(), 0);
 
-    assert_eq!(layer.entry(b"below").remove(Some(5)), None);
+    assert!(layer.entry(b"below").remove(Some(5)).is_none());
     layer.entry(b"below").set(value(), 0, None);
     layer.entry(b"below").remove(Some(5));
     assert!(matches!(layer.get(b"below"), Some(None)));
@@ -63,7 +66,7 @@ fn a_range_has_every_change_whenever_the_keys_were_sorted() {
         for &step in &steps {
             let (key, new) = ([step], step > 0);
             if step == 4 {
-                drop(layer.ordered());
+                drop(layer.ordered(Span::default()));
             } else if let Some(Some(_)) = model.remove(&key) {
                 layer.entry(&key).remove(Some(5));
                 model.extend((!new).then_some((key, None)));
@@ -75,29 +78,87 @@ fn a_range_has_every_change_whenever_the_keys_were_sorted() {
         let expected = model
             .iter()
             .map(|(key, value)| (&key[..], value.as_deref()));
-        assert!(
-            layer.ordered().range(b"", b"").map(plain).eq(expected),
-            "{steps:?}"
-        );
+        let ordered = layer.ordered(Span::default());
+        assert!(ordered.range(b"", b"").map(plain).eq(expected), "{steps:?}");
+    }
+}
+
+/// A key of this kind.
+fn key(kind: u8, number: usize) -> Vec<u8> {
+    let start = [FAMILY_TAG; FAMILY_LEN - 1];
+    [&start[..], &[kind], &number.to_be_bytes()].concat()
+}
+
+/// Reads the changes of a kind. Returns their number, and that of all keys that are sorted then.
+fn read_kind(layer: &Layer, kind: u8) -> (usize, usize) {
+    let (from, to) = (key(kind, 0), key(kind, usize::MAX));
+    let ordered = layer.ordered(Span::new(&from, &to));
+    (ordered.range(&from, &to).count(), ordered.sorted.len())
+}
+
+#[test]
+fn a_range_sorts_only_the_keys_of_its_kind() {
+    let mut layer = Layer::default();
+    let add = |layer: &mut Layer, kind, numbers: std::ops::Range<usize>| {
+        numbers.for_each(|number| layer.entry(&key(kind, number)).set(value(), 0, None));
+    };
+    add(&mut layer, 1, 0..3);
+    add(&mut layer, 2, 0..100);
+    assert_eq!(read_kind(&layer, 1), (3, 3));
+    assert_eq!(read_kind(&layer, 2), (100, 103));
+    add(&mut layer, 1, 3..5);
+    add(&mut layer, 2, 100..200);
+    for number in [0, 100, 199] {
+        layer.entry(&key(2, number)).remove(None);
+    }
+    assert_eq!(read_kind(&layer, 1), (5, 104));
+    assert_eq!(read_kind(&layer, 2), (197, 202));
+}
+
+#[test]
+fn a_dropped_family_of_any_size_leaves_the_others() {
+    for rows in [FEW - 1, FEW, FEW + 1] {
+        let mut layer = Layer::default();
+        layer.entry(&key(1, 0)).set(value(), 0, None);
+        let before = layer.bytes();
+        (0..rows).for_each(|number| layer.entry(&key(2, number)).set(value(), 0, Some(5)));
+        assert_eq!(read_kind(&layer, 1), (1, 1));
+        layer.drop_family(Family::of(&key(2, 0)).unwrap());
+        assert_eq!([1, 2].map(|kind| read_kind(&layer, kind)), [(1, 1), (0, 1)]);
+        assert_eq!((layer.rows(), layer.bytes()), (1, before + ROW_OVERHEAD));
     }
 }
 
 #[test]
-fn a_change_in_place_reaches_neither_a_neighbour_nor_an_earlier_reader() {
+fn tiny_values_take_and_waste_no_memory_besides_their_slots() {
+    // A bucket takes nine bytes.
+    assert!(size_of::<Option<Slot>>() + 9 <= ROW_OVERHEAD);
     let mut layer = Layer::default();
+    for len in (0..=MAX_TINY).cycle().take(TOLERATED_WASTE) {
+        layer.entry(b"key").set(&[7; MAX_TINY][..len], 0, None);
+        let old = layer.entry(b"key").remove(None).unwrap();
+        assert!(matches!(old, Value::InSlot(_)));
+        assert_eq!(old.into_bytes(), [7; MAX_TINY][..len]);
+    }
+    assert_eq!(layer.bytes(), 0);
+}
+
+#[test]
+fn a_change_in_place_reaches_neither_a_neighbour_nor_an_earlier_reader() {
     let read = |layer: &Layer, key| layer.get(&[key]).flatten().unwrap().to_bytes();
-    for key in 0..3 {
-        layer.entry(&[key]).set(value(), 0, None);
+    // The values are first in their slots, and then in a chunk.
+    for times in [1, MAX_TINY] {
+        let (mut layer, old) = (Layer::default(), "value".repeat(times));
+        for key in 0..3 {
+            layer.entry(&[key]).set(old.as_bytes(), 0, None);
+        }
+        let earlier = read(&layer, 1);
+        for new in ["other", "a longer one", "few", ""].map(|new| new.repeat(times)) {
+            layer.entry(&[1]).set(new.as_bytes(), 0, Some(5));
+            assert_eq!([0, 1, 2].map(|key| read(&layer, key)), [&old, &new, &old]);
+        }
+        assert_eq!(earlier, old);
     }
-    let earlier = read(&layer, 1);
-    for new in ["other", "a longer one", "few", ""] {
-        layer.entry(&[1]).set(new.as_bytes(), 0, Some(5));
-        assert_eq!(
-            [0, 1, 2].map(|key| read(&layer, key)),
-            ["value", new, "value"]
-        );
-    }
-    assert_eq!(earlier, value());
 }
 
 /// One value that stays keeps its whole chunk.

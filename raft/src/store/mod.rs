@@ -45,8 +45,9 @@
 //! # Source files
 //!
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a merge starts, `plan.rs` what is
-//! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs`,
-//! `hot.rs`, `frozen.rs` and `cache.rs` hold rows in memory. `base.rs`, `runs/`, `current.rs` and
+//! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `slots.rs`,
+//! `arena.rs`, `hot.rs`, `frozen.rs` and `cache.rs` hold rows in memory, and `order.rs` sorts them
+//! as far as `kinds.rs` says that a range needs it. `base.rs`, `runs/`, `current.rs` and
 //! `condemned.rs` are the files on disk. `open.rs` finds them at a start, and `files.rs` removes
 //! them. `pin.rs` keeps the rows of one moment for a reader, `difference.rs` compares two, and
 //! `pins.rs` takes their space back. `family.rs` drops rows unread, `peek.rs` looks many up
@@ -77,10 +78,12 @@ mod hot;
 mod install;
 mod jobs;
 mod key;
+mod kinds;
 mod layer;
 mod merge;
 mod open;
 mod options;
+mod order;
 mod peek;
 mod pin;
 mod pins;
@@ -90,6 +93,7 @@ mod rows;
 mod running;
 mod runs;
 mod scrub;
+mod slots;
 mod snapshot;
 mod stamp;
 mod sums;

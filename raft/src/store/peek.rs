@@ -2,9 +2,9 @@
 
 use super::arena::MAX_SHORT;
 use super::key::Key;
-use super::layer::{AT_ONCE, Open, Sought};
+use super::layer::{AT_ONCE, Open};
 use super::rows::Rows;
-use super::totals::HashedKey;
+use super::slots::Sought;
 use smallvec::SmallVec;
 use std::hint::black_box;
 
@@ -21,7 +21,7 @@ impl Rows {
         let mut open = Open::new();
         for (place, key) in keys.iter().enumerate() {
             if let Some(key) = key
-                && self.hot.get(HashedKey::new(key)).is_none()
+                && self.hot.get(key).is_none()
             {
                 open.push((place, Sought::new(key)));
             }

@@ -59,7 +59,7 @@ impl Rows {
         if max_rows == 0 || !span.is_before_end(span.from) {
             return Ok(rows);
         }
-        let overlays = self.ordered();
+        let overlays = self.ordered(span);
         for row in self.merged(&overlays, span, &|_| 0) {
             let (key, Some(value)) = row? else { continue };
             bytes += key.len() + value.len();
@@ -74,10 +74,11 @@ impl Rows {
         Ok(rows)
     }
 
-    /// The overlay, and the frozen ones.
-    pub(super) fn ordered(&self) -> SmallVec<Ordered<'_>, 2> {
-        let frozen = self.frozen.layers().iter().map(|layer| layer.ordered());
-        [self.overlay.ordered()].into_iter().chain(frozen).collect()
+    /// The overlay and the frozen ones, for reading a span.
+    pub(super) fn ordered(&self, span: Span<'_>) -> SmallVec<Ordered<'_>, 2> {
+        let frozen = self.frozen.layers().iter().map(AsRef::as_ref);
+        let all = [&self.overlay].into_iter().chain(frozen);
+        all.map(|layer| layer.ordered(span)).collect()
     }
 
     /// The rows and deletion markers of a span, without those of the `skipped` oldest runs of each

@@ -10,9 +10,10 @@ use super::family::Family;
 use super::frozen::{self, Frozen};
 use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::key::Key;
-use super::layer::{Hides, Layer, LayerEntry, Sought};
+use super::layer::{Layer, LayerEntry};
 use super::pins::Pins;
 use super::runs::Span;
+use super::slots::{Hides, Sought};
 use super::sums::Sums;
 use super::totals::{HashedKey, Summand};
 use bytes::Bytes;
@@ -119,17 +120,24 @@ impl Entry<'_> {
     /// Removes the row and returns the value it had.
     pub fn remove(mut self) -> Option<Bytes> {
         self.get()?;
-        self.subtract();
-        let hides = self.hides();
-        self.slot
-            .remove(hides)
-            .or(self.below.map(Below::into_bytes))
+        let hides = self.subtract();
+        let own = self.slot.remove(hides).map(Value::into_bytes);
+        own.or_else(|| self.below.map(Below::into_bytes))
+    }
+
+    /// Removes the row without a copy of its value. True when it existed.
+    fn delete(mut self) -> bool {
+        let exists = self.get().is_some();
+        if exists {
+            let hides = self.subtract();
+            self.slot.remove(hides);
+        }
+        exists
     }
 
     /// Subtracts the row and removes its slot, because a hot row takes its place.
     fn vacate(mut self) -> Hides {
-        self.subtract();
-        let hides = self.hides();
+        let hides = self.subtract();
         self.slot.vacate().unwrap_or(hides)
     }
 
@@ -146,12 +154,13 @@ impl Entry<'_> {
         }
     }
 
-    /// Subtracts the row from the totals.
-    fn subtract(&mut self) {
+    /// Subtracts the row from the totals. Returns [`Entry::hides`].
+    fn subtract(&mut self) -> Hides {
         if let Some(old) = self.summand() {
             *self.work += old.bytes;
             self.sums.remove(self.key.bytes, old);
         }
+        self.hides()
     }
 }
 
@@ -212,19 +221,17 @@ impl Rows {
 
     /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let key = HashedKey::new(key);
         if let Some(value) = self.hot.get(key) {
             return Ok(Some(Bytes::copy_from_slice(value)));
         }
-        let sought = Sought::new(key.bytes);
+        let sought = Sought::new(key);
         match self.overlay.find(sought) {
             Some((change, _)) => Ok(change.map(Value::to_bytes)),
-            None if self.overlay.dropped.hidden(key.bytes) > 0 => Ok(None),
+            None if self.overlay.dropped.hidden(key) > 0 => Ok(None),
             None => below(
                 &self.frozen,
                 &self.cache,
                 &self.base,
-                key,
                 sought,
                 self.reach,
                 &self.waited,
@@ -244,7 +251,6 @@ impl Rows {
                 &self.frozen,
                 &self.cache,
                 &self.base,
-                key,
                 slot.sought,
                 Reach::Disk,
                 &self.waited,
@@ -283,7 +289,7 @@ impl Rows {
 
     /// Removes a key. True when it existed.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, StoreError> {
-        Ok(self.take(key)?.is_some())
+        Ok(self.entry(key)?.delete())
     }
 
     /// Removes a key and returns its value.
@@ -300,14 +306,12 @@ impl Rows {
         }
         let key = self.note(key);
         let row = Summand::of(key, value);
-        match self.hot.update(key, value, row.hash) {
-            Some(old) => self.subtract(key.bytes, old),
-            None => {
-                let hides = self.entry(key.bytes)?.vacate();
-                self.hot_with_space().insert(key, value, row.hash, hides);
-            }
+        let old = self.hot.update(key, value, row.hash);
+        if old.is_none() {
+            let hides = self.entry(key.bytes)?.vacate();
+            self.hot_with_space().insert(key, value, row.hash, hides);
         }
-        self.add(key.bytes, row);
+        self.count(key.bytes, old, Some(row));
         Ok(())
     }
 
@@ -324,16 +328,19 @@ impl Rows {
         let key = self.note(key);
         let row = Summand::of(key, value);
         self.hot_with_space().insert(key, value, row.hash, None);
-        self.add(key.bytes, row);
+        self.count(key.bytes, None, Some(row));
     }
 
     /// Like [`Rows::take`], but faster for a hot row. Any other value is copied.
     pub fn take_hot(&mut self, key: &[u8]) -> Result<Option<ShortValue>, StoreError> {
         let hashed = self.note(key);
         let Some(row) = self.hot.remove(hashed) else {
-            return Ok(self.take(key)?.as_deref().map(ShortValue::from));
+            let entry = self.entry(key)?;
+            let value = entry.get().map(ShortValue::from);
+            entry.delete();
+            return Ok(value);
         };
-        self.subtract(key, row.summand());
+        self.count(key, Some(row.summand()), None);
         if row.hides.is_some() {
             self.overlay.entry(key).remove(row.hides);
         }
@@ -355,14 +362,10 @@ impl Rows {
         self.overlay.drop_family(family);
     }
 
-    fn add(&mut self, key: &[u8], row: Summand) {
-        self.work += row.bytes;
-        self.sums.insert(key, row);
-    }
-
-    fn subtract(&mut self, key: &[u8], row: Summand) {
-        self.work += row.bytes;
-        self.sums.remove(key, row);
+    /// Takes a change of a hot row into the totals and the work.
+    fn count(&mut self, key: &[u8], old: Option<Summand>, new: Option<Summand>) {
+        self.work += old.map_or(0, |row| row.bytes) + new.map_or(0, |row| row.bytes);
+        self.sums.replace(key, old, new);
     }
 
     /// The hot rows, with space for one more.
@@ -461,7 +464,6 @@ fn below<'a>(
     frozen: &'a Frozen,
     cache: &'a Cache,
     base: &Base,
-    key: HashedKey<'_>,
     sought: Sought<'_>,
     reach: Reach,
     waited: &AtomicBool,
@@ -469,10 +471,11 @@ fn below<'a>(
     for layer in frozen.layers().iter().chain(cache.layers()) {
         match layer.find(sought) {
             Some((change, hash)) => return Ok(change.map(|value| Below::InMemory(value, hash))),
-            None if layer.dropped.hidden(key.bytes) > 0 => return Ok(None),
+            None if layer.dropped.hidden(sought.key) > 0 => return Ok(None),
             None => {}
         }
     }
+    let key = HashedKey::new(sought.key);
     let found = match base.get(key, Reach::Cache) {
         Err(error) if error.is_cold() && reach == Reach::Disk => {
             waited.store(true, Relaxed);
