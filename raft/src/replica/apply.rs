@@ -78,8 +78,8 @@ pub(crate) struct Applier<M> {
     flushing: Option<Instant>,
     /// Pauses that were saved up; see [`SHORTEST_PAUSE`].
     pause: Duration,
-    /// Until when the rows of entries are loaded before they are applied.
-    prefetch_until: Instant,
+    /// So many further rows are looked up, and loaded if cold, before their entries are applied.
+    prefetch_rows: usize,
     /// Log time of the last applied command, milliseconds.
     time_ms: u64,
 }
@@ -126,7 +126,7 @@ impl<M: Machine> Applier<M> {
             backpressure: Backpressure::new(),
             flushing: None,
             pause: Duration::ZERO,
-            prefetch_until: now(),
+            prefetch_rows: 0,
             time_ms,
         }
     }

@@ -1,7 +1,8 @@
 //! Loads the cold rows of committed entries side by side, before the entries are applied.
 //!
 //! `apply` cannot step aside as a query does. It would read such rows one after the other, and stop
-//! its thread for each. Finding them costs a second lookup, so that is done only after a miss.
+//! its thread for each. Finding them costs a second decoding of the entry and a second lookup. So
+//! each cold block pays for a number of rows, and the search ends when few of them are cold.
 
 use super::events::Committed;
 use super::reads::MAX_LOADS;
@@ -11,20 +12,19 @@ use crate::replica::net::wire::unwrap;
 use crate::store::{Cold, Key};
 use raft_protocol::Body;
 use std::collections::BTreeSet;
-use world::clock::{Duration, now};
 
-/// For how long after a cold row further ones are expected.
-const EXPECTED: Duration = Duration::from_secs(1);
+/// Finding so many rows in memory takes about as long as a fast disk needs for one block.
+pub(super) const ROWS_PER_BLOCK: usize = 256;
 /// A lookup shows one cold block at a time, and a key may be sought in several runs.
 const ROUNDS: usize = 3;
-/// Most rows of one batch that are loaded.
+/// Most rows of one batch that are loaded, and most that earlier blocks may have paid for.
 const MAX_ROWS: usize = 16 << 10;
 
 impl<M: Machine> Applier<M> {
     pub(super) async fn prefetch(&mut self, batch: &[Committed], turn: &mut Turn) {
         if self.store.rows_mut().has_waited() {
-            self.prefetch_until = now() + EXPECTED;
-        } else if now() >= self.prefetch_until {
+            self.expect_cold(1);
+        } else if self.prefetch_rows == 0 {
             return;
         }
         let commands = batch.iter().filter_map(|one| match &one.entry.body {
@@ -33,6 +33,8 @@ impl<M: Machine> Applier<M> {
         });
         let keys = commands.flat_map(|(_, command)| self.machine.rows_of(command));
         let mut keys: Vec<Key> = keys.take(MAX_ROWS).collect();
+        let cost = keys.len().max(batch.len());
+        self.prefetch_rows = self.prefetch_rows.saturating_sub(cost);
         for _ in 0..ROUNDS {
             let mut blocks = BTreeSet::new();
             for key in std::mem::take(&mut keys) {
@@ -48,9 +50,14 @@ impl<M: Machine> Applier<M> {
                 return;
             }
             world::mark!("apply: cold rows are loaded first");
+            self.expect_cold(blocks.len());
             self.load_all(Vec::from_iter(blocks)).await;
-            self.prefetch_until = now() + EXPECTED;
         }
+    }
+
+    /// Takes in that so many blocks were cold.
+    fn expect_cold(&mut self, blocks: usize) {
+        self.prefetch_rows = MAX_ROWS.min(self.prefetch_rows + blocks * ROWS_PER_BLOCK);
     }
 
     async fn load_all(&mut self, blocks: Vec<Cold>) {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::replica::apply::events::Asked;
+use crate::replica::apply::prefetch::ROWS_PER_BLOCK;
 use world::disk::SimDiskOptions;
 
 type Answer = oneshot::Receiver<Result<Bytes, ReadError>>;
@@ -86,9 +87,26 @@ fn after_one_cold_row_entries_wait_for_the_disk_no_more() {
         assert_eq!(applier.store.applied_index(), 99);
         assert!(!applier.store.rows_mut().has_waited());
 
-        applier.prefetch_until = now();
+        applier.prefetch_rows = 0;
         let unexpected = vec![committed(100, &key(0))];
         applier.entries(unexpected).await.unwrap();
         assert!(applier.store.rows_mut().has_waited());
+    });
+}
+
+#[test]
+fn a_single_cold_row_has_only_a_few_warm_ones_looked_up_twice() {
+    block_on_test(async {
+        let (mut applier, _ends) = cold_and_warm(8).await;
+        applier.entries(vec![committed(2, b"cold")]).await.unwrap();
+        let mut left = Vec::new();
+        for index in 3..3 + 2 * ROWS_PER_BLOCK as u64 {
+            let warm = vec![committed(index, b"warm")];
+            applier.entries(warm).await.unwrap();
+            left.push(applier.prefetch_rows);
+        }
+        let last = left.iter().position(|rows| *rows == 0);
+        assert_eq!(last, Some(ROWS_PER_BLOCK - 1));
+        assert_eq!(left.last(), Some(&0));
     });
 }
