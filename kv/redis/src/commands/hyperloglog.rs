@@ -4,7 +4,7 @@ use super::base::op::{Read, Write, read, write};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
-use crate::hyperloglog::Registers;
+use crate::hyperloglog::{Packed, Registers};
 use crate::level::WHOLE_HYPERLOGLOGS;
 use crate::{Keyspace, KeyspaceMut, Reply};
 use bytes::Bytes;
@@ -33,19 +33,16 @@ pub(crate) fn run_pf_add<K: KeyspaceMut>(
     elements: &[Bytes],
 ) -> Result<Reply, K::Error> {
     let before = db.get(key)?;
-    let exists = before.is_some();
-    let mut registers = match Registers::at_level(before, db.level()) {
-        Ok(registers) => registers,
+    let changed = match Packed::of(before.as_deref(), db.level()) {
+        Ok(packed) => packed.with(elements),
         Err(error) => return Ok(error),
     };
-    // Not `any`: every element counts.
-    let changed = elements
-        .iter()
-        .fold(!exists, |changed, e| registers.add(e) | changed);
-    if changed {
-        store(db, key, &registers)?;
-    }
-    Ok(Reply::Integer(i64::from(changed)))
+    let value = match (changed, before) {
+        (Some(changed), _) => changed,
+        (None, Some(_)) => return Ok(Reply::Integer(0)),
+        (None, None) => Registers::default().to_bytes(),
+    };
+    store(db, key, value).map(|()| Reply::Integer(1))
 }
 
 /// `PFMERGE`.
@@ -55,15 +52,18 @@ pub(crate) fn run_pf_merge<K: KeyspaceMut>(
     from: &[Bytes],
 ) -> Result<Reply, K::Error> {
     match union(db, std::iter::once(to).chain(from))? {
-        Ok(registers) => store(db, to, &registers).map(|()| Reply::ok()),
+        Ok(registers) => store(db, to, registers.to_bytes()).map(|()| Reply::ok()),
         Err(error) => Ok(error),
     }
 }
 
 /// `PFCOUNT`.
 pub(crate) fn run_pf_count<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
-    let count = |registers: Registers| Reply::Integer(registers.count() as i64);
-    Ok(union(db, keys.iter())?.map_or_else(|error| error, count))
+    let count = match keys {
+        [key] => Packed::of(db.get(key)?.as_deref(), db.level()).map(Packed::count),
+        _ => union(db, keys.iter())?.map(|registers| registers.count()),
+    };
+    Ok(count.map_or_else(|error| error, |count| Reply::Integer(count as i64)))
 }
 
 /// The union of the sets under some keys, or the error if one of them holds something else.
@@ -73,8 +73,8 @@ fn union<'a, K: Keyspace>(
 ) -> Result<Result<Registers, Reply>, K::Error> {
     let mut union = Registers::default();
     for key in keys {
-        match Registers::at_level(db.get(key)?, db.level()) {
-            Ok(registers) => union.merge(&registers),
+        match Packed::of(db.get(key)?.as_deref(), db.level()) {
+            Ok(packed) => union.merge(packed),
             Err(error) => return Ok(Err(error)),
         }
     }
@@ -82,11 +82,11 @@ fn union<'a, K: Keyspace>(
 }
 
 /// Replaces the value of a key, which keeps its deadline.
-fn store<K: KeyspaceMut>(db: &mut K, key: &Bytes, registers: &Registers) -> Result<(), K::Error> {
+fn store<K: KeyspaceMut>(db: &mut K, key: &Bytes, value: Bytes) -> Result<(), K::Error> {
     db.notify(Classes::STRING, "pfadd", key);
     if db.level() < WHOLE_HYPERLOGLOGS {
-        return db.write(key, 0, &registers.to_bytes());
+        return db.write(key, 0, &value);
     }
     let deadline = db.stat(key)?.and_then(|stat| stat.deadline);
-    db.set(key, registers.to_bytes(), deadline)
+    db.set(key, value, deadline)
 }
