@@ -1,6 +1,6 @@
 //! Numbers as Redis reads and writes them.
 
-use num_bigint::{BigInt, BigUint, Sign};
+use num_bigint::BigUint;
 use std::cmp::Ordering;
 
 /// A whole number, written in the one way that Redis accepts: no white space, no plus sign, no
@@ -25,7 +25,7 @@ pub fn integer(text: &[u8]) -> Option<i64> {
 }
 
 /// Bits of a mantissa of x87's extended precision, in which Redis does `INCRBYFLOAT`.
-const MANTISSA: u64 = 64;
+const MANTISSA: u32 = 64;
 /// Largest binary exponent of such a number.
 const MAX_EXPONENT: i64 = 16_384;
 /// Smallest one, of a number with a single bit.
@@ -37,9 +37,18 @@ const MAX_TEXT: usize = 5 * 1024;
 /// `exponent`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extended {
-    mantissa: BigInt,
+    is_negative: bool,
+    /// Its highest bit is set, except in [`ZERO`].
+    mantissa: u64,
     exponent: i64,
 }
+
+/// The only form of zero. Its exponent is below that of any other number.
+const ZERO: Extended = Extended {
+    is_negative: false,
+    mantissa: 0,
+    exponent: 2 * MIN_EXPONENT,
+};
 
 /// What a text is as a number with a fraction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,28 +73,49 @@ pub fn float(text: &[u8]) -> Option<Float> {
         return Some(Float::Infinite);
     }
     let (digits, scale) = decimal(rest)?;
-    let sign = if negative { Sign::Minus } else { Sign::Plus };
-    let digits = BigInt::from_biguint(sign, digits);
-    if digits.sign() == Sign::NoSign {
-        return Some(Float::Finite(Extended {
-            mantissa: digits,
-            exponent: 0,
-        }));
+    if digits.clone().all(|digit| digit == 0) {
+        return Some(Float::Finite(ZERO));
     }
+    let (whole, exponent) =
+        short_binary(digits.clone(), scale).or_else(|| long_binary(digits, scale))?;
+    Extended::nearest(negative, whole, exponent).map(Float::Finite)
+}
+
+/// Converts digits times a power of ten into a whole number and an exponent of two, as
+/// [`Extended::nearest`] takes them. `None`: that needs more than 128 bits. A digit is above 0.
+fn short_binary(mut digits: impl Iterator<Item = u8>, scale: i64) -> Option<(u128, i64)> {
+    // Such a divisor has at most 60 bits, so the quotient has at least 68.
+    let divisor = (-18..=0)
+        .contains(&scale)
+        .then(|| 10u128.pow(-scale as u32))?;
+    let add = |sum: u128, digit: u8| sum.checked_mul(10)?.checked_add(digit.into());
+    let whole = digits.try_fold(0, add)?;
+    let shift = whole.leading_zeros();
+    let (quotient, remainder) = ((whole << shift) / divisor, (whole << shift) % divisor);
+    Some((quotient | u128::from(remainder > 0), -i64::from(shift)))
+}
+
+/// Like [`short_binary`], for any digits. `None`: the number is out of range.
+fn long_binary(digits: impl Iterator<Item = u8>, scale: i64) -> Option<(u128, i64)> {
     // Beyond any exponent of ten that extended precision has, whatever the digits.
     if !(-10_000..=10_000).contains(&scale) {
         return None;
     }
-    let power = BigUint::from(10u8).pow(scale.unsigned_abs() as u32);
-    match scale >= 0 {
-        true => Extended::rounded(digits * BigInt::from(power), 0),
-        false => Extended::quotient(digits, power),
-    }
-    .map(Float::Finite)
+    let power = |exponent: i64| BigUint::from(10u8).pow(exponent.max(0) as u32);
+    let dividend = BigUint::from_radix_be(&Vec::from_iter(digits), 10)? * power(scale);
+    let divisor = power(-scale);
+    // The quotient gets 127 or 128 bits.
+    let shift = 127 + divisor.bits() as i64 - dividend.bits() as i64;
+    let dividend = dividend << shift.max(0) as u64;
+    let divisor = divisor << (-shift).max(0) as u64;
+    let quotient = &dividend / &divisor;
+    let is_inexact = &quotient * &divisor != dividend;
+    let quotient = u128::try_from(quotient).ok()?;
+    Some((quotient | u128::from(is_inexact), -shift))
 }
 
 /// The digits of a decimal number as a whole number, and the power of ten to multiply it by.
-fn decimal(text: &[u8]) -> Option<(BigUint, i64)> {
+fn decimal(text: &[u8]) -> Option<(impl Iterator<Item = u8> + Clone, i64)> {
     let end = text.iter().position(|byte| matches!(byte, b'e' | b'E'));
     let (number, exponent) = match end {
         Some(end) => {
@@ -108,116 +138,126 @@ fn decimal(text: &[u8]) -> Option<(BigUint, i64)> {
         Some(point) => (&number[..point], &number[point + 1..]),
         None => (number, &[][..]),
     };
-    let digits = [whole, fraction].concat();
-    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
+    let digits = whole.iter().chain(fraction);
+    if whole.len() + fraction.len() == 0 || !digits.clone().all(u8::is_ascii_digit) {
         return None;
     }
     Some((
-        BigUint::parse_bytes(&digits, 10)?,
+        digits.map(|digit| digit - b'0'),
         exponent.saturating_sub(fraction.len() as i64),
     ))
 }
 
 /// `whole` divided by two to the power of `bits`, rounded to the nearest, halves to the even one.
-/// `rest`: something was cut off below already.
-fn halved(whole: &BigUint, bits: u64, rest: bool) -> BigUint {
-    if bits == 0 {
-        return whole.clone();
+fn halved(whole: u128, bits: u32) -> u128 {
+    let cut = whole.unbounded_shr(bits);
+    let has_half = bits > 0 && whole.unbounded_shr(bits - 1) & 1 == 1;
+    let is_up = has_half && (whole.trailing_zeros() < bits - 1 || cut & 1 == 1);
+    cut + u128::from(is_up)
+}
+
+/// `%.*f` without zeros at the end, of `mantissa` times two to the power of `exponent`. `None`: the
+/// exponent is positive, or the digits need more than 128 bits.
+pub(crate) fn fixed(
+    is_negative: bool,
+    mantissa: u64,
+    exponent: i64,
+    decimals: usize,
+) -> Option<String> {
+    let unit = 10u128.checked_pow(u32::try_from(decimals).ok()?)?;
+    let scaled = unit.checked_mul(mantissa.into())?;
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(halved(scaled, u32::try_from(-exponent).ok()?));
+    let (whole, fraction) = digits.split_at(digits.len().saturating_sub(decimals));
+    let (zeros, fraction) = (decimals - fraction.len(), fraction.trim_end_matches('0'));
+    let mut text = String::with_capacity(3 + whole.len() + decimals);
+    text.extend(is_negative.then_some('-'));
+    text.push_str(if whole.is_empty() { "0" } else { whole });
+    if !fraction.is_empty() {
+        text.push('.');
+        text.extend(std::iter::repeat_n('0', zeros));
+        text.push_str(fraction);
     }
-    let cut = whole >> bits;
-    let remainder = whole - (&cut << bits);
-    let half = BigUint::from(1u8) << (bits - 1);
-    let up = match remainder.cmp(&half) {
-        Ordering::Less => false,
-        Ordering::Greater => true,
-        Ordering::Equal => rest || cut.bit(0),
-    };
-    if up { cut + 1u8 } else { cut }
+    Some(text)
 }
 
 impl Extended {
-    /// The nearest number of extended precision; `None` when it is infinite, or too small.
-    fn rounded(whole: BigInt, exponent: i64) -> Option<Extended> {
-        Extended::nearest(whole, exponent, false)
-    }
-
-    fn nearest(whole: BigInt, exponent: i64, rest: bool) -> Option<Extended> {
-        if whole.sign() == Sign::NoSign {
-            return Some(Extended {
-                mantissa: whole,
-                exponent: 0,
-            });
+    /// The number that is nearest to `whole` times two to the power of `exponent`; `None` when it
+    /// is infinite, or too small. If bits were cut off `whole`, it has at least two more than a
+    /// mantissa, and the lowest is set.
+    fn nearest(is_negative: bool, whole: u128, exponent: i64) -> Option<Extended> {
+        if whole == 0 {
+            return Some(ZERO);
         }
-        let (sign, magnitude) = whole.into_parts();
-        let excess = magnitude.bits().saturating_sub(MANTISSA);
-        let mantissa = halved(&magnitude, excess, rest);
-        let exponent = exponent + excess as i64;
-        let fits = (MIN_EXPONENT..=MAX_EXPONENT).contains(&(mantissa.bits() as i64 + exponent));
-        fits.then(|| Extended {
-            mantissa: BigInt::from_biguint(sign, mantissa),
+        let zeros = whole.leading_zeros();
+        let rounded = halved(whole << zeros, u128::BITS - MANTISSA);
+        let carry = (rounded >> MANTISSA) as u32;
+        let exponent = exponent + i64::from(u128::BITS - MANTISSA + carry) - i64::from(zeros);
+        let fits = (MIN_EXPONENT..=MAX_EXPONENT).contains(&(i64::from(MANTISSA) + exponent));
+        fits.then_some(Extended {
+            is_negative,
+            mantissa: (rounded >> carry) as u64,
             exponent,
         })
     }
 
-    fn quotient(dividend: BigInt, divisor: BigUint) -> Option<Extended> {
-        let (sign, magnitude) = dividend.into_parts();
-        // As many bits of the quotient as the mantissa has, and two for rounding.
-        let shift = (MANTISSA + 2 + divisor.bits()).saturating_sub(magnitude.bits());
-        let shifted = magnitude << shift;
-        let quotient = &shifted / &divisor;
-        let rest = &quotient * &divisor != shifted;
-        let whole = BigInt::from_biguint(sign, quotient);
-        Extended::nearest(whole, -(shift as i64), rest)
+    /// What orders the absolute values of numbers.
+    fn magnitude(&self) -> (i64, u64) {
+        (self.exponent, self.mantissa)
     }
 
     /// The sum, rounded; `None` when it is infinite.
     pub fn plus(&self, other: &Extended) -> Option<Extended> {
-        let exponent = self.exponent.min(other.exponent);
-        let shifted = |number: &Extended| &number.mantissa << (number.exponent - exponent) as u64;
-        Extended::rounded(shifted(self) + shifted(other), exponent)
+        // This shift leaves one bit for a carry.
+        const SHIFT: u32 = u128::BITS - MANTISSA - 1;
+        let (large, small) = match self.magnitude() < other.magnitude() {
+            true => (other, self),
+            false => (self, other),
+        };
+        let [base, addend] = [large, small].map(|number| u128::from(number.mantissa) << SHIFT);
+        let distance = (large.exponent - small.exponent) as u32;
+        let is_cut = addend > 0 && addend.trailing_zeros() < distance;
+        let addend = addend.unbounded_shr(distance) | u128::from(is_cut);
+        let sum = match large.is_negative == small.is_negative {
+            true => base + addend,
+            false => base - addend,
+        };
+        Extended::nearest(large.is_negative, sum, large.exponent - i64::from(SHIFT))
     }
-}
 
-impl Extended {
     /// The same with the other sign.
     pub fn negated(&self) -> Extended {
         Extended {
-            mantissa: -&self.mantissa,
-            exponent: self.exponent,
+            is_negative: !self.is_negative && self.mantissa > 0,
+            ..*self
         }
     }
 }
 
 impl PartialOrd for Extended {
-    fn partial_cmp(&self, other: &Extended) -> Option<std::cmp::Ordering> {
-        let exponent = self.exponent.min(other.exponent);
-        let shifted = |number: &Extended| &number.mantissa << (number.exponent - exponent) as u64;
-        Some(shifted(self).cmp(&shifted(other)))
+    fn partial_cmp(&self, other: &Extended) -> Option<Ordering> {
+        Some(match (self.is_negative, other.is_negative) {
+            (false, false) => self.magnitude().cmp(&other.magnitude()),
+            (true, true) => other.magnitude().cmp(&self.magnitude()),
+            (false, true) => Ordering::Greater,
+            (true, false) => Ordering::Less,
+        })
     }
 }
 
 /// As `%.17Lf`, without zeros at the end.
 impl std::fmt::Display for Extended {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        const DIGITS: usize = 17;
-        let (sign, magnitude) = self.mantissa.clone().into_parts();
-        let scaled = magnitude * BigUint::from(10u8).pow(DIGITS as u32);
-        let scaled = match self.exponent >= 0 {
-            true => scaled << self.exponent as u64,
-            false => halved(&scaled, self.exponent.unsigned_abs(), false),
-        };
-        let digits = format!("{scaled:0>width$}", width = DIGITS + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - DIGITS);
-        let fraction = fraction.trim_end_matches('0');
-        let is_zero = whole == "0" && fraction.is_empty();
-        if sign == Sign::Minus && !is_zero {
-            f.write_str("-")?;
+        match fixed(self.is_negative, self.mantissa, self.exponent, 17).as_deref() {
+            Some("-0") => f.write_str("0"),
+            Some(text) => f.write_str(text),
+            // Any mantissa times 10^17 fits into 128 bits, so the exponent is positive.
+            None => {
+                let sign = if self.is_negative { "-" } else { "" };
+                let whole = BigUint::from(self.mantissa) << self.exponent as u64;
+                write!(f, "{sign}{whole}")
+            }
         }
-        f.write_str(whole)?;
-        if !fraction.is_empty() {
-            write!(f, ".{fraction}")?;
-        }
-        Ok(())
     }
 }
 
@@ -267,6 +307,22 @@ mod tests {
         assert_eq!(sum("1", "-1.5"), "-0.5");
         assert_eq!(sum("17179869184", "1.5"), "17179869185.5");
         assert_eq!(sum("1e4932", "1e4932"), "infinite");
+    }
+
+    /// 2^64 + 1 lies halfway between two numbers, so the smallest rest decides how it is rounded.
+    #[test]
+    fn halves_go_to_the_even_number_unless_anything_follows_them() {
+        let (down, up) = ("18446744073709551616", "18446744073709551618");
+        assert_eq!(sum("18446744073709551617", "0"), down);
+        assert_eq!(sum("18446744073709551617.000000000000000001", "0"), up);
+        let long = format!("18446744073709551617.{}", "0".repeat(60));
+        assert_eq!(sum(&long, "0"), down);
+        assert_eq!(sum(&(long + "1"), "0"), up);
+        assert_eq!(sum(down, "1"), down);
+        assert_eq!(sum(down, "1.0000000000000000002"), up);
+        assert_eq!(sum("18446744073709551620", "-1.0000000000000000002"), up);
+        assert_eq!(sum("18446744073709551615", "0.5"), down);
+        assert_eq!(sum("-1e-30", "0"), "0");
     }
 
     #[test]

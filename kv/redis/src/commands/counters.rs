@@ -59,11 +59,8 @@ pub(crate) fn run_increment<K: KeyspaceMut>(
     let Some(sum) = before.checked_add(by) else {
         return Ok(Reply::error("increment or decrement would overflow"));
     };
-    db.set(
-        key,
-        sum.to_string().into(),
-        stat.and_then(|stat| stat.deadline),
-    )?;
+    let text = Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes());
+    db.set(key, text, stat.and_then(|stat| stat.deadline))?;
     db.notify(Classes::STRING, "incrby", key);
     Ok(Reply::Integer(sum))
 }
