@@ -4,7 +4,7 @@ use super::base::arguments::{Call, Parsed, integer, syntax};
 use super::base::op::{Field, FieldOperation, Op, Overflow, Read, Write};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
-use super::bits::{offset_of, window};
+use super::bits::{offset_of, word};
 use crate::channels::Classes;
 use crate::limits::too_long;
 use crate::{Keyspace, KeyspaceMut, Reply, number};
@@ -199,10 +199,7 @@ impl Field {
 
     fn read<K: Keyspace>(&self, db: &mut K, key: &Bytes) -> Result<i128, K::Error> {
         let (start, count) = self.bytes();
-        let bytes = window(db, key, start, count)?;
-        let whole = bytes
-            .iter()
-            .fold(0u128, |whole, byte| whole << 8 | u128::from(*byte));
+        let whole = word(db, key, start, count)?;
         Ok(self.number(whole >> self.shift() & self.mask()))
     }
 
@@ -214,10 +211,7 @@ impl Field {
 
     fn write<K: KeyspaceMut>(&self, db: &mut K, key: &Bytes, number: i128) -> Result<(), K::Error> {
         let (start, count) = self.bytes();
-        let bytes = window(db, key, start, count)?;
-        let whole = bytes
-            .iter()
-            .fold(0u128, |whole, byte| whole << 8 | u128::from(*byte));
+        let whole = word(db, key, start, count)?;
         let others = whole & !(self.mask() << self.shift());
         let whole = others | (number as u128 & self.mask()) << self.shift();
         db.write(key, start, &whole.to_be_bytes()[16 - count..])

@@ -42,7 +42,7 @@ pub(crate) fn run_get_bit<K: Keyspace>(
     key: &Bytes,
     offset: u64,
 ) -> Result<Reply, K::Error> {
-    let byte = window(db, key, (offset / 8) as usize, 1)?[0];
+    let byte = word(db, key, (offset / 8) as usize, 1)? as u8;
     Ok(Reply::Integer(i64::from(byte >> (7 - offset % 8) & 1)))
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn run_set_bit<K: KeyspaceMut>(
     if let Some(refusal) = too_long(db, at as u64 + 1) {
         return Ok(refusal);
     }
-    let before = window(db, key, at, 1)?[0];
+    let before = word(db, key, at, 1)? as u8;
     let mask = 0x80 >> (offset % 8);
     let byte = if bit { before | mask } else { before & !mask };
     // One that changes nothing breaks no `WATCH`.
@@ -109,9 +109,20 @@ pub(crate) fn run_bit_count<K: Keyspace>(
     let Some((first, last)) = bits(span, len, range) else {
         return Ok(Reply::Integer(0));
     };
-    let bytes = masked(db, key, first, last)?;
-    let ones: u64 = bytes.iter().map(|byte| u64::from(byte.count_ones())).sum();
-    Ok(Reply::Integer(ones as i64))
+    let bytes = db.read(key, first / 8..last / 8 + 1)?;
+    let before = bytes
+        .first()
+        .map_or(0, |byte| byte & !(0xff >> (first % 8)));
+    let behind = bytes.last().map_or(0, |byte| byte & 0x7f >> (last % 8));
+    Ok(Reply::count(ones(&bytes) - ones(&[before, behind])))
+}
+
+/// The number of bits that are set.
+fn ones(bytes: &[u8]) -> usize {
+    let (words, rest) = bytes.as_chunks();
+    let words = words.iter().map(|word| u64::from_le_bytes(*word));
+    let all = words.chain(rest.iter().map(|byte| u64::from(*byte)));
+    all.map(|word| word.count_ones() as usize).sum()
 }
 
 fn bit_position(Call { args, .. }: Call) -> Parsed<Op> {
@@ -155,13 +166,19 @@ pub(crate) fn run_bit_position<K: Keyspace>(
     let bytes = db.read(key, first / 8..last / 8 + 1)?;
     let base = first / 8 * 8;
     let wanted = |at: &usize| (bytes[(at - base) / 8] >> (7 - at % 8) & 1 == 1) == bit;
-    // Whole bytes without the bit are passed over.
+    // Whole bytes without the bit are passed over, 32 at a time and then one by one.
     let none = if bit { 0x00 } else { 0xff };
     let mut at = first;
     while at <= last {
-        if at.is_multiple_of(8) && bytes[(at - base) / 8] == none {
-            at += 8;
-            continue;
+        if at.is_multiple_of(8) {
+            let rest = &bytes[(at - base) / 8..];
+            let blocks = rest.as_chunks::<32>().0.iter();
+            let passed = 32 * blocks.take_while(|block| **block == [none; 32]).count();
+            let more = rest[passed..].iter().take_while(|byte| **byte == none);
+            at += 8 * (passed + more.count());
+            if at > last {
+                break;
+            }
         }
         if wanted(&at) {
             return Ok(Reply::count(at));
@@ -221,12 +238,17 @@ pub(crate) fn run_bit_op<K: KeyspaceMut>(
         super::expiry::delete(db, to)?;
         return Ok(Reply::Integer(0));
     }
-    let mut result = window(db, &from[0], 0, longest)?;
+    let mut result = Vec::from(part(db, &from[0], 0, longest)?);
+    result.resize(longest, 0);
     // Of the newer operations: the bits that any other operand has, or that two have.
     let mut seen = Vec::new();
     for key in &from[1..] {
-        let operand = window(db, key, 0, longest)?;
-        let pairs = result.iter_mut().zip(&operand);
+        let operand = part(db, key, 0, longest)?;
+        // The zeros behind the end of an operand change nothing in the other operations.
+        if operation == BitOperation::And {
+            result[operand.len()..].fill(0);
+        }
+        let pairs = result.iter_mut().zip(&operand[..]);
         match operation {
             BitOperation::And => pairs.for_each(|(byte, other)| *byte &= other),
             BitOperation::Or => pairs.for_each(|(byte, other)| *byte |= other),
@@ -240,7 +262,7 @@ pub(crate) fn run_bit_op<K: KeyspaceMut>(
             BitOperation::Diff | BitOperation::Diff1 | BitOperation::AndOr => {
                 seen.resize(longest, 0);
                 seen.iter_mut()
-                    .zip(&operand)
+                    .zip(&operand[..])
                     .for_each(|(seen, other)| *seen |= other);
             }
         }
@@ -293,20 +315,30 @@ fn in_bits(unit: Option<&Bytes>) -> Parsed<bool> {
     }
 }
 
-/// Bytes from `start` on, with zeros where the value has ended.
-pub(super) fn window<K: Keyspace>(
+/// At most `count` bytes from `start` on. They are fewer where the value ends.
+fn part<K: Keyspace>(
     db: &mut K,
     key: &Bytes,
     start: usize,
     count: usize,
-) -> Result<Vec<u8>, K::Error> {
+) -> Result<Bytes, K::Error> {
     let len = db.stat(key)?.map_or(0, |stat| stat.len);
-    let mut bytes = match start < len {
-        true => db.read(key, start..len.min(start + count))?.to_vec(),
-        false => Vec::new(),
-    };
-    bytes.resize(count, 0);
-    Ok(bytes)
+    match start < len {
+        true => db.read(key, start..len.min(start + count)),
+        false => Ok(Bytes::new()),
+    }
+}
+
+/// Up to 16 bytes from `start` on as a big-endian number, with zeros where the value has ended.
+pub(super) fn word<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    start: usize,
+    count: usize,
+) -> Result<u128, K::Error> {
+    let bytes = part(db, key, start, count)?;
+    let byte = |at: usize| u128::from(bytes.get(at).copied().unwrap_or(0));
+    Ok((0..count).fold(0, |word, at| word << 8 | byte(at)))
 }
 
 /// What a pair of indices means in a value of some length.
@@ -322,19 +354,33 @@ fn bits(span: Option<Span>, len: usize, range: Range) -> Option<(usize, usize)> 
     Some((first * unit, last * unit + unit - 1))
 }
 
-/// Bytes that hold some bits, with the bits outside cleared.
-fn masked<K: Keyspace>(
-    db: &mut K,
-    key: &Bytes,
-    first: usize,
-    last: usize,
-) -> Result<Vec<u8>, K::Error> {
-    let mut bytes = db.read(key, first / 8..last / 8 + 1)?.to_vec();
-    if let Some(byte) = bytes.first_mut() {
-        *byte &= 0xff >> (first % 8);
+#[cfg(test)]
+mod tests {
+    use crate::memory::Memory;
+    use crate::testing::check;
+
+    #[test]
+    fn bits_are_counted_and_found_in_and_between_words() {
+        let db = &mut Memory::default();
+        check(
+            db,
+            "setbit k 3 1 => 0; setbit k 5 1 => 0; setbit k 700 1 => 0; setbit k 1403 1 => 0; \
+             bitcount k => 4; bitcount k 4 4 bit => 0; bitcount k 5 1402 bit => 2; \
+             bitpos k 1 4 -1 bit => 5; bitpos k 1 1 => 700; bitpos k 1 701 1402 bit => -1; \
+             bitop not n k => 176; bitpos n 0 88 => 1403; bitpos n 0 1 86 => -1",
+        );
     }
-    if let Some(byte) = bytes.last_mut() {
-        *byte &= 0xffu8 << (7 - last % 8);
+
+    #[test]
+    fn a_short_operand_ends_with_zeros() {
+        let db = &mut Memory::default();
+        check(
+            db,
+            "set long ccc => OK; set short a => OK; \
+             bitop and to long short => 3; get to => a\\x00\\x00; \
+             bitop or to short long => 3; get to => ccc; \
+             bitop one to long short => 3; get to => \\x02cc; \
+             bitop diff1 to long short => 3; bitcount to => 0",
+        );
     }
-    Ok(bytes)
 }
