@@ -14,7 +14,12 @@ pub(crate) const FLAGS: [&str; 5] = [
 
 /// The SHA-1 of a source, in hex digits.
 pub fn digest(source: &[u8]) -> String {
-    sha1_smol::Sha1::from(source).digest().to_string()
+    let sum = sha1_smol::Sha1::from(source).digest().bytes();
+    let mut digits = String::with_capacity(2 * sum.len());
+    for half in sum.into_iter().flat_map(|byte| [byte >> 4, byte & 15]) {
+        digits.push(char::from(b"0123456789abcdef"[usize::from(half)]));
+    }
+    digits
 }
 
 /// A script, or a library of functions.

@@ -7,7 +7,9 @@ use crate::{
 };
 use bytes::Bytes;
 use kv_redis::{Protocol, Reply};
-use mlua::{Error, Function, IntoLua, Lua, LuaOptions, LuaString, StdLib, Table, Value};
+use mlua::{
+    Error, Function, IntoLua, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value,
+};
 use std::cell::Cell;
 use std::sync::Arc;
 
@@ -54,6 +56,10 @@ struct Interpreter {
 /// What the runner returns: true, the result and its protocol; or false, the error and its line.
 type Ran = (bool, Value, Option<u64>);
 
+/// What a command of a script passes: its protocol, whether it only asks for its rights, the number
+/// of its words, and those.
+type Called = (u8, bool, usize, MultiValue);
+
 /// Runs a script or a function. An error of the script is a reply, and its writes stand.
 ///
 /// # Errors
@@ -68,24 +74,24 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host, limits: &Limits) -> Res
     } = invocation;
     let ran = with_chunk(code, limits, |Interpreter { lua, runner, .. }, chunk| {
         let [keys, args] = [keys, args].map(|all| replies::list(lua, all));
+        let mut request = replies::Request::default();
+        let command = move |lua: &Lua, (version, only_checks, count, words): Called| {
+            let protocol = if version == 3 {
+                Protocol::V3
+            } else {
+                Protocol::V2
+            };
+            let reply = match request.read(lua, words, count)? {
+                Ok(request) if only_checks => host.permits(request),
+                Ok(request) => host
+                    .call(request, protocol)
+                    .map_err(|why| limits::stop(lua, why))?,
+                Err(error) => error,
+            };
+            replies::to_lua(lua, reply, protocol)
+        };
         let (is_done, result, line): Ran = lua.scope(|scope| {
-            let call = scope.create_function_mut(
-                |lua, (words, count, version, only_checks): (Table, usize, u8, bool)| {
-                    let protocol = if version == 3 {
-                        Protocol::V3
-                    } else {
-                        Protocol::V2
-                    };
-                    let reply = match replies::request(lua, &words, count)? {
-                        Ok(request) if only_checks => host.permits(&request),
-                        Ok(request) => host
-                            .call(&request, protocol)
-                            .map_err(|why| limits::stop(lua, why))?,
-                        Err(error) => error,
-                    };
-                    replies::to_lua(lua, reply, protocol)
-                },
-            )?;
+            let call = limits::build(lua, 0, move || scope.create_function_mut(command))?;
             runner.call((
                 chunk,
                 function.as_deref(),
@@ -273,7 +279,8 @@ impl Interpreter {
         let tables = lua.load(include_str!("tables.lua")).set_name("=table");
         tables.call::<()>(&native)?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let (compiler, runner) = sandbox.call((native, libraries, flags, limits::VALUES))?;
+        let (values, words) = (limits::VALUES, limits::LOOSE_WORDS);
+        let (compiler, runner) = sandbox.call((native, libraries, flags, values, words))?;
         Ok(Interpreter {
             compiler,
             runner,
@@ -283,7 +290,8 @@ impl Interpreter {
     }
 
     fn compile(&self, code: &Code) -> mlua::Result<Function> {
-        if let Some(known) = self.compiled.raw_get(&*code.digest)? {
+        let find = || self.compiled.raw_get::<Option<Function>>(&*code.digest);
+        if let Some(known) = limits::build(&self.lua, code.digest.len(), find)? {
             return Ok(known);
         }
         let text = self.lua.create_string(code.body())?;

@@ -33,6 +33,11 @@ pub const MAX_MEMORY: usize = 64 << 20;
 pub(crate) const DEPTH: usize = 200;
 /// Most arguments, and most results, of a function of `bit`, `cjson`, `cmsgpack` or `struct`.
 pub(crate) const VALUES: usize = 4000;
+/// Most arguments of a command that Lua passes one by one. It passes more as a table, because Rust
+/// can refer to only some thousand of its values at once.
+pub(crate) const LOOSE_WORDS: usize = 64;
+/// Most bytes of what [`build`] makes before it looks at the limit of memory.
+const SMALL_BYTES: usize = 16 << 10;
 
 /// What the caller decides about runs.
 #[derive(Clone, Debug)]
@@ -44,8 +49,14 @@ pub struct Limits {
     pub killed: Arc<AtomicBool>,
     /// It ends after a few milliseconds.
     pub is_light: bool,
-    lacks_memory: Arc<AtomicBool>,
-    growth: Arc<AtomicUsize>,
+    demand: Arc<Demand>,
+}
+
+/// What runs have asked of their [`Limits`].
+#[derive(Debug, Default)]
+struct Demand {
+    lacks_memory: AtomicBool,
+    growth: AtomicUsize,
 }
 
 impl Default for Limits {
@@ -61,14 +72,13 @@ impl Limits {
             memory,
             killed,
             is_light: false,
-            lacks_memory: Arc::default(),
-            growth: Arc::default(),
+            demand: Arc::default(),
         }
     }
 
     /// Whether a run has ended for lack of memory.
     pub fn lacks_memory(&self) -> bool {
-        self.lacks_memory.load(Relaxed)
+        self.demand.lacks_memory.load(Relaxed)
     }
 
     /// Judges the bytes of something that a run has made outside of the interpreter.
@@ -82,14 +92,14 @@ impl Limits {
     }
 
     fn exceeded(&self) -> String {
-        self.lacks_memory.store(true, Relaxed);
+        self.demand.lacks_memory.store(true, Relaxed);
         let mib = self.memory >> 20;
         format!("the script needs more than {mib} MiB, which is the limit")
     }
 
     /// Takes in by how many bytes its commands have made the data grow. That gives it more time.
     pub fn has_grown(&self, bytes: usize) {
-        self.growth.store(bytes, Relaxed);
+        self.demand.growth.store(bytes, Relaxed);
     }
 
     /// How many times it gets its instructions and its time, for its memory and this growth.
@@ -130,6 +140,23 @@ pub(crate) fn begin(lua: &Lua, limits: &Limits) -> Result<()> {
     })
 }
 
+/// Makes values of Lua from about so many bytes. `make` must not run Lua code.
+///
+/// Under a limit of memory, mlua makes each value in a protected call, which costs several times
+/// what a short value does. So small values are made without the limit, and judged afterwards.
+pub(crate) fn build<T>(lua: &Lua, bytes: usize, make: impl FnOnce() -> Result<T>) -> Result<T> {
+    if bytes > SMALL_BYTES {
+        return make();
+    }
+    let limit = lua.set_memory_limit(0)?;
+    let made = make();
+    lua.set_memory_limit(limit)?;
+    match lua.used_memory() <= limit {
+        true => made,
+        false => Err(out_of_memory(lua)),
+    }
+}
+
 /// Counts instructions, and looks at the clock.
 pub(crate) fn spend(lua: &Lua, instructions: u32) -> Result<()> {
     let reason = lua.app_data_mut::<Used>().and_then(|mut used| {
@@ -140,7 +167,7 @@ pub(crate) fn spend(lua: &Lua, instructions: u32) -> Result<()> {
         let (most, time) = match used.limits.is_light {
             true => (LIGHT_INSTRUCTIONS, LIGHT_TIME),
             false => {
-                let times = used.limits.times(used.limits.growth.load(Relaxed)) as u32;
+                let times = used.limits.times(used.limits.demand.growth.load(Relaxed)) as u32;
                 (times * INSTRUCTIONS, times * TIME)
             }
         };
@@ -177,9 +204,14 @@ pub(crate) fn out_of_memory(lua: &Lua) -> Error {
 
 /// The limits of something that grows outside of the interpreter, by one more value.
 pub(crate) fn check_size(lua: &Lua, bytes: usize) -> Result<()> {
+    check_memory(lua, bytes).and_then(|()| spend(lua, 1))
+}
+
+/// Judges the bytes of something outside of the interpreter.
+pub(crate) fn check_memory(lua: &Lua, bytes: usize) -> Result<()> {
     let fits = (lua.app_data_ref::<Used>()).is_none_or(|used| bytes <= used.limits.memory);
     match fits {
-        true => spend(lua, 1),
+        true => Ok(()),
         false => Err(out_of_memory(lua)),
     }
 }

@@ -1,9 +1,12 @@
 //! Between values of Lua, and requests and replies. No metamethod runs here.
 
-use crate::limits::{DEPTH, check_size, spend};
-use bytes::Bytes;
+use crate::limits::{DEPTH, build, check_memory, check_size, spend};
+use bytes::{Bytes, BytesMut};
 use kv_redis::{Protocol, Reply, double};
-use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
+use mlua::{IntoLua, Lua, LuaString, MultiValue, Result, Table, Value};
+
+/// Short words of requests share buffers of so many bytes.
+const BUFFER_BYTES: usize = 128;
 
 pub(crate) fn bytes(text: &LuaString) -> Bytes {
     Bytes::copy_from_slice(&text.as_bytes())
@@ -15,30 +18,58 @@ pub(crate) fn number(value: &Value) -> Option<f64> {
         .or_else(|| value.as_integer().map(|whole| whole as f64))
 }
 
-/// The arguments of `redis.call`, or its error.
-pub(crate) fn request(
-    lua: &Lua,
-    words: &Table,
-    count: usize,
-) -> Result<std::result::Result<Vec<Bytes>, Reply>> {
-    let (mut request, mut size) = (Vec::with_capacity(count), 0);
-    for place in 1..=count {
-        let value: Value = words.raw_get(place)?;
-        let word = value
-            .as_string()
-            .map(bytes)
-            .or_else(|| Some(double::shortest(number(&value)?).into()));
-        let Some(word) = word else {
-            return Ok(Err(Reply::error(
-                "Lua redis lib command arguments must be strings or integers",
-            )));
+/// The arguments of a script's last `redis.call`. The calls of one run share its allocations.
+#[derive(Default)]
+pub(crate) struct Request {
+    words: Vec<Bytes>,
+    /// The room for the next words.
+    buffer: BytesMut,
+}
+
+impl Request {
+    /// Reads `count` arguments, or returns the error of their call. They are the `values`, or are
+    /// in a table that is the only value.
+    pub(crate) fn read(
+        &mut self,
+        lua: &Lua,
+        mut values: MultiValue,
+        count: usize,
+    ) -> Result<std::result::Result<&[Bytes], Reply>> {
+        let packed = match values.len() < count {
+            true => values.pop_front(),
+            false => None,
         };
-        size += word.len();
-        check_size(lua, size)?;
-        request.push(word);
+        self.words.clear();
+        let mut size = 0;
+        for place in 1..=count {
+            let value: Value = match &packed {
+                Some(Value::Table(table)) => table.raw_get(place)?,
+                _ => values.pop_front().unwrap_or(Value::Nil),
+            };
+            size += match (&value, number(&value)) {
+                (Value::String(text), _) => self.push(&text.as_bytes()),
+                (_, Some(number)) => self.push(double::shortest(number).as_bytes()),
+                (_, None) => {
+                    let why = "Lua redis lib command arguments must be strings or integers";
+                    return spend(lua, place as u32).map(|()| Err(Reply::error(why)));
+                }
+            };
+            check_memory(lua, size)?;
+        }
+        spend(lua, count as u32)?;
+        let none = || Reply::error("Please specify at least one argument for this redis lib call");
+        Ok((count > 0).then_some(&self.words[..]).ok_or_else(none))
     }
-    let none = || Reply::error("Please specify at least one argument for this redis lib call");
-    Ok((count > 0).then_some(request).ok_or_else(none))
+
+    /// Adds a word, and returns its length.
+    fn push(&mut self, word: &[u8]) -> usize {
+        if self.buffer.capacity() < word.len() {
+            self.buffer = BytesMut::with_capacity(word.len().max(BUFFER_BYTES));
+        }
+        self.buffer.extend_from_slice(word);
+        self.words.push(self.buffer.split().freeze());
+        word.len()
+    }
 }
 
 /// A reply for a script that has chosen this protocol.
@@ -48,17 +79,25 @@ impl IntoLua for Seen {
     fn into_lua(self, lua: &Lua) -> Result<Value> {
         // Strings whose hashes collide take long to make.
         spend(lua, 1)?;
-        to_lua(lua, self.0, self.1)
+        convert(lua, self.0, self.1)
     }
 }
 
 /// `KEYS` or `ARGV`.
 pub(crate) fn list(lua: &Lua, words: &[Bytes]) -> Result<Table> {
     let seen = |word: &Bytes| Seen(Reply::Bulk(word.clone()), Protocol::V2);
-    lua.create_sequence_from(words.iter().map(seen))
+    let size = |word: &Bytes| size_of::<Bytes>() + word.len();
+    build(lua, words.iter().map(size).sum(), || {
+        lua.create_sequence_from(words.iter().map(seen))
+    })
 }
 
+/// The reply to a command, as a script that has chosen this protocol sees it.
 pub(crate) fn to_lua(lua: &Lua, reply: Reply, protocol: Protocol) -> Result<Value> {
+    build(lua, reply.size(), || convert(lua, reply, protocol))
+}
+
+fn convert(lua: &Lua, reply: Reply, protocol: Protocol) -> Result<Value> {
     fn tagged(lua: &Lua, tag: &str, value: impl IntoLua) -> Result<Value> {
         lua.create_table_from([(tag, value)]).map(Value::Table)
     }
@@ -91,7 +130,7 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, protocol: Protocol) -> Result<Valu
         } => Ok(Value::Number(number as f64)),
         Reply::Bulk(bytes) => lua.create_string(bytes).map(Value::String),
         Reply::Double(text) | Reply::Text(text) => text.into_lua(lua),
-        Reply::Map(all) => to_lua(
+        Reply::Map(all) => convert(
             lua,
             Reply::Array(all.into_iter().flat_map(<[_; 2]>::from).collect()),
             protocol,

@@ -1,10 +1,13 @@
 -- What scripts see. They get read-only views of these tables, never the tables themselves.
 -- Returns the function that compiles a script, and the one that runs it.
 
-local native, libraries, FLAGS, MAX_VALUES = ...
+local native, libraries, FLAGS, MAX_VALUES, LOOSE_WORDS = ...
 
 -- Of the present run.
 local host, protocol, registry, seed, json
+
+-- The settings of cjson in a run that has changed none. This table stays empty.
+local DEFAULT_JSON = {}
 
 local views = {}
 
@@ -136,7 +139,10 @@ for _, setting in ipairs {
   "decode_max_depth", "encode_invalid_numbers", "encode_keep_buffer", "encode_max_depth",
   "encode_number_precision",
 } do
-  cjson[setting] = function(value) json[setting] = value end
+  cjson[setting] = function(value)
+    if json == DEFAULT_JSON then json = {} end
+    json[setting] = value
+  end
 end
 
 local redis = {
@@ -152,7 +158,9 @@ end
 
 local function ask(only_checks, ...)
   if registry then fail("a library cannot call commands while it is loaded") end
-  return host({ ... }, select("#", ...), protocol, only_checks)
+  local count = select("#", ...)
+  if count > LOOSE_WORDS then return host(protocol, only_checks, count, { ... }) end
+  return host(protocol, only_checks, count, ...)
 end
 
 local function raising(reply)
@@ -232,23 +240,31 @@ globals._G = readonly(setmetatable(globals, {
   end,
 }))
 
+-- What the present run executes, and the line of its error. `xpcall` passes no arguments, and
+-- closures for each run would be most of a short script's garbage.
+local chunk, wanted, keys, args, line
+
+local function execute()
+  local result, functions = chunk(), registry
+  registry = nil
+  if not wanted then return result end
+  if wanted == "" then return functions end
+  return functions[wanted].callback(keys, args)
+end
+
+local function locate(problem)
+  line = native.line()
+  return problem
+end
+
 -- `wanted`: nil for a script; for a library the name of a function, or "" for the table of all.
 -- Returns true, the result and its protocol, or false, the error and its line.
-return compile, function(chunk, wanted, keys, args, first_seed, call)
-  host, protocol, registry, seed, json = call, 2, wanted and {}, first_seed, {}
+return compile, function(...)
+  chunk, wanted, keys, args, seed, host = ...
+  protocol, registry, json, line = 2, wanted and {}, DEFAULT_JSON, nil
   globals.KEYS, globals.ARGV = not wanted and keys or nil, not wanted and args or nil
-  local line
-  local ok, result = xpcall(function()
-    local result, functions = chunk(), registry
-    registry = nil
-    if not wanted then return result end
-    if wanted == "" then return functions end
-    return functions[wanted].callback(keys, args)
-  end, function(problem)
-    line = native.line()
-    return problem
-  end)
-  globals.KEYS, globals.ARGV = nil, nil
+  local ok, result = xpcall(execute, locate)
+  globals.KEYS, globals.ARGV, keys, args = nil, nil, nil, nil
   if ok then return true, result, protocol end
   result = native.survive(result)
   if message(result) ~= result then return false, result.err, line end

@@ -333,3 +333,60 @@ fn the_functions_of_tables_do_what_those_of_lua_do() {
         return {table.remove(t, 1), t[127], u[1], u[2], u[129], v[0], v[2], tostring(t[128])}";
     assert_eq!(eval(holes).as_deref(), Ok("1 128 a 1 128 b x nil"));
 }
+
+#[test]
+fn a_short_run_leaves_little_garbage() {
+    let used = |_| {
+        let source = "redis.call('x', KEYS[1]) return collectgarbage('count') * 1024";
+        eval(source).unwrap().parse::<i64>().unwrap()
+    };
+    let used = Vec::from_iter((0..101).map(used));
+    // The collector works during some runs, so the median counts.
+    let mut added = Vec::from_iter(used.windows(2).map(|pair| pair[1] - pair[0]));
+    added.sort_unstable();
+    assert!(added[added.len() / 2] <= 600, "{added:?}");
+}
+
+#[test]
+fn a_command_gets_its_words_whatever_their_number_and_length() {
+    for count in [1, limits::LOOSE_WORDS, limits::LOOSE_WORDS + 1] {
+        let words = format!(
+            "local t = {{}} for i = 1, {count} do t[i] = ('x'):rep(i % 7 * 40) .. i end t[1] = ''"
+        );
+        let echoed = "return table.concat(redis.call(unpack(t)), ' ') == table.concat(t, ' ')";
+        assert_eq!(eval(&format!("{words} {echoed}")).as_deref(), Ok("1"));
+        let wrong = eval(&format!("{words} t[#t] = {{}} redis.call(unpack(t))")).unwrap();
+        assert!(wrong.contains("must be strings or integers"), "{wrong}");
+    }
+}
+
+#[test]
+fn the_settings_of_json_end_with_their_run() {
+    let encode = "return cjson.encode(1 / 3)";
+    let usual = eval(encode);
+    let short = eval(&format!("cjson.encode_number_precision(2) {encode}"));
+    assert_eq!(short.as_deref(), Ok("0.33"));
+    assert_eq!(eval(encode), usual);
+}
+
+/// The script allocates nothing by itself while it collects the replies.
+#[test]
+fn short_replies_count_against_the_memory() {
+    let source = "local t = {} for i = 1, 8192 do t[i] = false end
+        for i = 1, #t do t[i] = redis.pcall('x', 'y', 'z') end";
+    let invocation = Invocation {
+        code: Code::script(source.as_bytes()).unwrap().into(),
+        function: None,
+        keys: Vec::new(),
+        args: Vec::new(),
+        seed: 1,
+    };
+    let limits = Limits::new(512 << 10, Default::default());
+    assert!(run(&invocation, &mut Echo, &limits).is_err());
+    assert!(limits.lacks_memory());
+}
+
+#[test]
+fn a_digest_is_the_sha_1_in_lower_case() {
+    assert_eq!(digest(b"abc"), "a9993e364706816aba3e25717850c26c9cd0d89d");
+}
