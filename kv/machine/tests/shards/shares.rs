@@ -6,9 +6,10 @@ use bytes::Bytes;
 use kv_machine::command::{Command, Enter};
 use kv_machine::query::Query;
 use kv_machine::state::to_runs;
+use kv_redis::level::DELTAS;
 use kv_wire::api::{Op, Outcome, Request, Response};
 use kv_wire::step::{AtomicWrite, LockOwner, Obstacle, Share, Step, StepReply};
-use kv_wire::txn::effects::{Effects, ReadSetEntry};
+use kv_wire::txn::effects::{ANY_ABSENCE, Effects, ReadSetEntry};
 use kv_wire::txn::{ABSENT, Change, Claims, Delta, Part, Parts, RemainingTtl, TxnId, claims};
 
 /// A group that has the first two of three shards.
@@ -141,6 +142,31 @@ fn effects_wait_for_locks_and_change_only_keys_that_they_have_seen() {
     );
     assert_eq!(value(&mut group, 0), Response::Value(Some("set".into())));
     assert_eq!(group.page().shards[1].keys, 0);
+}
+
+#[test]
+fn a_key_that_only_has_to_be_absent_may_have_existed_in_between() {
+    let is_taken = |group: &mut Group, version| {
+        let effects = Effects {
+            read_set: vec![ReadSetEntry {
+                version,
+                ..absent(0)
+            }],
+            parts: set(&[0]),
+            adds: true,
+        };
+        let reply = step(group, 0, Step::Shared(vec![Share::Effects(effects.into())]));
+        reply == StepReply::Shared(vec![(vec![Ok(Vec::new())], None)])
+    };
+    let mut group = group();
+    for op in [append(0), Op::Delete { key: key(0) }] {
+        step(&mut group, 0, Step::Run(vec![AtomicWrite(vec![op])]));
+    }
+    assert!(!is_taken(&mut group, ANY_ABSENCE), "the level is too low");
+    group.set(DELTAS, usize::MAX);
+    assert!(!is_taken(&mut group, ABSENT), "its version has risen");
+    assert!(is_taken(&mut group, ANY_ABSENCE));
+    assert!(!is_taken(&mut group, ANY_ABSENCE), "it exists");
 }
 
 /// Else the key would expire between the first change and the second.

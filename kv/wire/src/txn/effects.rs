@@ -4,10 +4,21 @@
 //! [`Effects`]. These are then sent in a [step](crate::step), and the state machine applies them
 //! only if every key in the read set is unchanged and not locked.
 
-use super::{Audience, Parts, RemainingTtl};
+use super::{ABSENT, Audience, Parts, RemainingTtl};
 use bytes::Bytes;
 use kv_redis::channels::Classes;
+use kv_redis::level::DELTAS;
 use serde::{Deserialize, Serialize};
+
+/// Stands for the version of an absent key that only has to be absent at the commit. Whether it has
+/// existed in between matters to `WATCH` alone, and finding that out takes two further lookups. No
+/// key has had so high a version, so a group that does not know this one finds the key changed.
+pub const ANY_ABSENCE: u64 = ABSENT | (ABSENT >> 1);
+
+/// Whether effects may have [`ANY_ABSENCE`] at this feature level, as they may have deltas.
+pub fn allows_any_absence(level: u32) -> bool {
+    level >= DELTAS
+}
 
 /// Changes that take effect if all keys are still as they were read, and one group serves them all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +37,7 @@ pub struct Effects {
 pub struct ReadSetEntry {
     pub key: Bytes,
     /// The key's version when it was read. An absent key has one too, with the bit
-    /// [`ABSENT`](super::ABSENT).
+    /// [`ABSENT`], which may be [`ANY_ABSENCE`].
     pub version: u64,
     /// The key's remaining TTL when it was read, unless the scripts have set a new one. A change
     /// with this same TTL leaves the stored deadline exactly as it is.

@@ -229,6 +229,9 @@ pub struct Workspace<'a> {
     /// similar name, so that a script goes on and reveals further keys in the same execution.
     models: Option<Arc<BTreeMap<Bytes, KeyState>>>,
     keys: IndexMap<Bytes, Key>,
+    /// The index in `keys` of the key that was used last. A command uses its key several times in a
+    /// row, and this spares it the hashing. It is only a guess, since keys may be removed.
+    last_used: usize,
     /// The write set so far, by shard, without the pending changes in `keys`.
     parts: Parts,
     now: Now,
@@ -252,6 +255,8 @@ pub struct Workspace<'a> {
     replaced: usize,
     /// Where keys and pages are loaded from on demand, during optimistic execution at a leader.
     source: Option<&'a dyn Source>,
+    /// See [`Workspace::compare_no_versions`].
+    any_absence: bool,
     /// The undo log of the current write, between its beginning and its end.
     undo: Option<Undo>,
 }
@@ -425,10 +430,13 @@ impl Workspace<'_> {
     /// Returns a key for a command to use. Adds it if it is unknown, and saves it in the undo log
     /// if there is one.
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
-        let index = match self.keys.get_index_of(key) {
-            Some(index) => index,
-            None => self.add_unknown(key)?,
-        };
+        if (self.keys.get_index(self.last_used)).is_none_or(|(name, _)| name != key) {
+            self.last_used = match self.keys.get_index_of(key) {
+                Some(index) => index,
+                None => self.add_unknown(key)?,
+            };
+        }
+        let index = self.last_used;
         self.note_use(index);
         self.has_popped_keys |= self.keys[index].is_popped;
         Ok(&mut self.keys[index])

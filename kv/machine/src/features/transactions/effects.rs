@@ -2,7 +2,8 @@
 //! their read set has changed since. It takes no locks.
 
 use super::Transactions;
-use super::values::{Audiences, read_key, replaced_bytes, store_part};
+use super::source::read_for_effects;
+use super::values::{Audiences, replaced_bytes, store_part};
 use crate::features::apply::Apply;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::view::View;
@@ -15,7 +16,7 @@ use kv_wire::read_only::refuses_part;
 use kv_wire::slot;
 use kv_wire::step::{Obstacle, ShareResult};
 use kv_wire::txn::delta::Piece;
-use kv_wire::txn::effects::Effects;
+use kv_wire::txn::effects::{ANY_ABSENCE, Effects, allows_any_absence};
 use kv_wire::txn::{ABSENT, Change, Fact, KeyState, Part};
 use raft::store::StoreError;
 use smallvec::SmallVec;
@@ -98,8 +99,8 @@ impl Transactions {
         &self,
         apply: &Apply<'_>,
         effects: &Effects,
-    ) -> Result<Result<Vec<KeyState>, Obstacle>, StoreError> {
-        let (mut all, mut bytes) = (Vec::with_capacity(effects.read_set.len()), 0);
+    ) -> Result<Result<SmallVec<KeyState, 2>, Obstacle>, StoreError> {
+        let (mut all, mut bytes) = (SmallVec::<KeyState, 2>::new(), 0);
         for seen in &effects.read_set {
             let shard = slot::shard(&seen.key, apply.shards.total());
             if let Some(obstacle) = self.obstacle(apply.shards, shard, [&seen.key].into_iter()) {
@@ -108,7 +109,9 @@ impl Transactions {
             let audiences = Audiences::new(apply.feeds, &apply.keys.returns, shard);
             let (subscribers, target) = (audiences.subscribers, apply.target(shard));
             let mut view = View::of(apply.rows, target);
-            let key_read = read_key(&mut view, audiences, &seen.key, None)
+            let any_absence =
+                seen.version == ANY_ABSENCE && allows_any_absence(apply.shards.level());
+            let key_read = read_for_effects(&mut view, audiences, &seen.key, None, any_absence)
                 .and_then(|state| Ok((state, view.has_expired_fields(&seen.key)?)));
             let state = match key_read {
                 Ok((_, true)) => return Ok(Err(Obstacle::Changed)),

@@ -20,6 +20,7 @@ use kv_wire::question::QuestionReply;
 use kv_wire::slot;
 use kv_wire::step::Obstacle;
 use kv_wire::txn::KeyState;
+use kv_wire::txn::effects::ANY_ABSENCE;
 use kv_wire::txn::workspace::{Source, Workspace};
 use raft::store::{Rows, StoreError};
 use std::sync::Mutex;
@@ -45,6 +46,25 @@ struct Trouble {
     is_ahead: bool,
 }
 
+/// Reads a key for a read set, like [`read_key`]. With `any_absence`, an absent key gets the
+/// version [`ANY_ABSENCE`].
+pub(super) fn read_for_effects(
+    view: &mut View<'_>,
+    audiences: Audiences<'_>,
+    key: &Bytes,
+    room: Option<u64>,
+    any_absence: bool,
+) -> Result<KeyState, Failure> {
+    if !any_absence || view.stat(key)?.is_some() {
+        return read_key(view, audiences, key, room);
+    }
+    Ok(KeyState {
+        version: ANY_ABSENCE,
+        audience: audiences.of(view.target(), key),
+        ..KeyState::default()
+    })
+}
+
 impl Here<'_> {
     fn target(&self, shard: ShardId) -> Target {
         let here = &self.shards[shard];
@@ -57,7 +77,12 @@ impl Here<'_> {
         target
     }
 
-    fn find(&self, shard: ShardId, key: &Bytes) -> Result<(Classes, KeyState), Failure> {
+    fn find(
+        &self,
+        shard: ShardId,
+        key: &Bytes,
+        any_absence: bool,
+    ) -> Result<(Classes, KeyState), Failure> {
         let audiences = Audiences::new(self.feeds, self.returns, shard);
         let mut view = View::of(self.rows, self.target(shard));
         let room = match view
@@ -67,7 +92,8 @@ impl Here<'_> {
             true => Threshold::StringBlock.get(),
             false => MAX_PAGE,
         };
-        let key_state = read_key(&mut view, audiences, key, Some(room as u64))?;
+        let key_state =
+            read_for_effects(&mut view, audiences, key, Some(room as u64), any_absence)?;
         let here = &self.shards[shard];
         let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
         if !key_state.exists() && view.lives_at(key, state.now)? || view.has_expired_fields(key)? {
@@ -87,7 +113,7 @@ impl Here<'_> {
 }
 
 impl Source for Here<'_> {
-    fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, KeyState)> {
+    fn key(&self, key: &Bytes, any_absence: bool) -> Option<(ShardId, Classes, KeyState)> {
         let shard = slot::shard(key, self.shards.total().max(1));
         let obstacle = match self.shards.served_for_read(shard) {
             Ok(_) => self.txns.obstacle(self.shards, shard, [key].into_iter()),
@@ -97,7 +123,7 @@ impl Source for Here<'_> {
             lock(&self.trouble).obstacle.get_or_insert(obstacle);
             return None;
         }
-        let (classes, key_state) = self.noting(self.find(shard, key))?;
+        let (classes, key_state) = self.noting(self.find(shard, key, any_absence))?;
         Some((shard, classes, key_state))
     }
 

@@ -7,6 +7,7 @@
 //! copied byte.
 
 use super::{Key, Workspace};
+use crate::txn::effects::allows_any_absence;
 use crate::txn::{ABSENT, KeyState};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -24,8 +25,9 @@ const CHANGED: u64 = ABSENT - 1;
 /// reports so that the engine can choose another route.
 pub trait Source: Sync {
     /// Returns the key's shard, the keyspace notifications that are enabled there (each shard
-    /// stores that setting), and the key's state.
-    fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, KeyState)>;
+    /// stores that setting), and the key's state. With `any_absence`, the version of an absent key
+    /// is [`ANY_ABSENCE`](crate::txn::effects::ANY_ABSENCE).
+    fn key(&self, key: &Bytes, any_absence: bool) -> Option<(ShardId, Classes, KeyState)>;
 
     /// Returns a page of a collection, or a block of a string, that [`Source::key`] has returned.
     /// `Some(None)` means that no page has this number.
@@ -39,6 +41,12 @@ impl<'a> Workspace<'a> {
         let mut workspace = Workspace::new(level);
         (workspace.source, workspace.now.unix_ms) = (Some(source), unix_ms);
         workspace
+    }
+
+    /// Declares that no operation will compare versions, as `WATCH` does. The [`Source`] then need
+    /// not look up those of absent keys.
+    pub fn compare_no_versions(&mut self) {
+        self.any_absence = allows_any_absence(self.level);
     }
 
     /// Whether the workspace reads from a [`Source`], and so holds no locks.
@@ -59,7 +67,7 @@ impl<'a> Workspace<'a> {
         let Some(source) = self.source else {
             return Ok(false);
         };
-        let Some((shard, classes, key_state)) = source.key(name) else {
+        let Some((shard, classes, key_state)) = source.key(name, self.any_absence) else {
             self.missing_keys.insert(name.clone());
             return Err("a key is locked, or in another group".to_owned());
         };

@@ -146,7 +146,7 @@ impl Workspace<'_> {
         let fetched = key.fetched.as_ref().filter(|fetched| !fetched.is_string);
         let was_read = |page| fetched.is_some_and(|fetched| fetched.pages.contains_key(&page));
         Delta::of(change, |piece| match piece {
-            Piece::Value if key.stored_len > 0 => source.key(name)?.2.value,
+            Piece::Value if key.stored_len > 0 => source.key(name, self.any_absence)?.2.value,
             Piece::Page(page) if was_read(page) => source.page(key.shard, name, page)?,
             Piece::Value | Piece::Page(_) => None,
         })
