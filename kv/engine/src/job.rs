@@ -47,6 +47,12 @@ pub trait Job: Send + Sync {
     /// tell what it does with its keys.
     fn claims(&self, shards: u32, unknown: &Claim) -> Claims;
 
+    /// The keys of the job's claims, in any order, and perhaps with repetitions.
+    fn named_keys(&self) -> Vec<Bytes> {
+        let claims = self.claims(1, &Claim::default()).into_values();
+        Vec::from_iter(claims.flat_map(|claim| claim.keys.into_keys()))
+    }
+
     /// Whether the job may store data that its claims do not show.
     fn may_store(&self) -> bool;
 
@@ -116,6 +122,10 @@ impl Job for PlainJob {
 
     fn claims(&self, shards: u32, _: &Claim) -> Claims {
         claims(&self.ops, shards)
+    }
+
+    fn named_keys(&self) -> Vec<Bytes> {
+        Vec::from_iter(self.ops.iter().flat_map(Op::key_list).cloned())
     }
 
     fn may_store(&self) -> bool {

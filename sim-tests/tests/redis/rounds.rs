@@ -1,6 +1,6 @@
 //! Jobs that meet on hot keys, through all servers: what they cost, and whom they hold up.
 
-use super::counts::{cost, on};
+use super::counts::{cost, first_proxy, on};
 use super::sharing::lock;
 use super::*;
 use kv_wire::step::{Step, StepReply};
@@ -157,6 +157,36 @@ async fn the_scripts_of_a_pipeline_share_a_round_and_keep_their_order() {
     .await;
 }
 
+#[simulated::test]
+async fn a_write_and_a_script_on_hot_keys_share_an_entry_and_keep_their_order() {
+    const TAKE: &str = "eval redis.call('incr',KEYS[2])return(redis.call('rpop',KEYS[1])) 2";
+    on(1, |cluster| async move {
+        let pair = |job: usize| format!("lpush {{q}}jobs {job};{TAKE} {{q}}jobs {{q}}taken");
+        let work = move |_, mut redis| async move {
+            for job in 0..10 {
+                ask(&mut redis, &pair(job)).await;
+            }
+        };
+        let mut redis = Connection::open(&first_proxy(0)).await.expect("it is open");
+        // The crowd leaves leader hints, and an empty list.
+        crowd(16, first_proxy, work).await;
+        let alone = async {
+            for job in 0..5 {
+                let expected = [Reply::Integer(1), Reply::bulk(job.to_string())];
+                assert_eq!(pipe(&mut redis, &pair(job)).await, expected);
+            }
+        };
+        let entries = cost(&cluster, alone).await;
+        assert!(entries <= 7, "{entries} entries for 5 pairs");
+        assert_eq!(number(&ask(&mut redis, "get {q}taken").await), 165);
+        // Only a coordinator can list keys for a script, so the burst gives this one back.
+        ask(&mut redis, &pair(0)).await;
+        let lists = "eval return(#redis.call('keys',KEYS[1])) 1 {q}taken";
+        assert_eq!(ask(&mut redis, lists).await, Reply::Integer(1));
+    })
+    .await;
+}
+
 /// Each client counts its own transfers in the same script. The batch leader dies at a mark.
 pub(super) async fn kill_the_home(cluster: &KvCluster, clients: usize, mark: &'static str) {
     let (leader, end) = (cluster.leader(1).await, now() + Duration::from_millis(300));
@@ -245,7 +275,7 @@ async fn long_replies_on_hot_keys_share_their_entries() {
                 }
             }
         };
-        let spent = cost(&cluster, crowd(100, super::counts::first_proxy, client)).await;
+        let spent = cost(&cluster, crowd(100, first_proxy, client)).await;
         // A batch takes five entries. There are 15 to 21 batches, the more the longer the jobs of
         // the first forwarded batch wait. Batches that end after a megabyte take over 400 entries.
         assert!(spent <= 150, "{spent} entries");

@@ -9,13 +9,15 @@ use super::{Context, Port};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::in_doubt::InDoubtWrite;
-use crate::job::Job;
+use crate::job::{Job, PlainJob};
 use crate::overload;
+use crate::route::{Kind, Span};
 use crate::timeouts::{StepDeadline, WaitTarget};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_wire::feed::{FeedReply, FeedRequest};
-use kv_wire::{Outcome, ShardSize};
+use kv_wire::txn_batch::BatchLeader;
+use kv_wire::{Op, Outcome, ShardSize};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use world::admission::{Permit, Request, Work};
@@ -196,7 +198,26 @@ impl Context<'_> {
     /// goes straight to a transaction batch at its batch leader. Always false except on the proxy
     /// port.
     pub fn has_leader_hint<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> bool {
-        self.caller.port == Port::Proxy && self.engine.jobs.has_leader_hint(keys)
+        self.leader_hint(keys).is_some()
+    }
+
+    /// The batch leader that the [leader hints](Context::has_leader_hint) of these keys name.
+    pub fn leader_hint<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> Option<BatchLeader> {
+        match self.caller.port {
+            Port::Proxy => self.engine.jobs.hint(keys),
+            Port::Cluster | Port::Library => None,
+        }
+    }
+
+    /// A write as a job that may go with scripts in [`Programs`](super::Programs). `None`: it is
+    /// invalid, spans groups, or may need a route of its own.
+    pub fn job_of(self, ops: Vec<Op>) -> Option<Arc<dyn Job>> {
+        // `false`: it is no `TentativeWrite`.
+        let (_, shape) = self.shape_of(&ops, self.known_shards()?, false).ok()?;
+        if shape.kind != Kind::Write || shape.span == Span::Groups {
+            return None;
+        }
+        Some(PlainJob::new(ops))
     }
 
     /// Sends a request about change feeds, and returns the reply of each of its shards.

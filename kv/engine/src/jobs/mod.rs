@@ -131,7 +131,15 @@ impl Jobs {
 
     /// Whether one of these keys has a leader hint.
     pub(crate) fn has_leader_hint<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
-        self.hints.of(keys).is_some()
+        self.hint(keys).is_some()
+    }
+
+    /// The batch leader that the hints of these keys name. `None`: no key has one.
+    pub(crate) fn hint<'a>(
+        &self,
+        keys: impl IntoIterator<Item = &'a Bytes>,
+    ) -> Option<BatchLeader> {
+        self.hints.of(keys)
     }
 
     /// Whether a job is a small script that seems to need only these keys, and none of them is
@@ -279,7 +287,7 @@ impl RoutedTask for JobSequence<'_> {
         let retry_reason = self.retry_reason.take();
         self.check_admission(route).await?;
         let queue_kind = match route {
-            Route::Leader => return self.at_leader(retry_reason).await,
+            Route::Leader => return Box::pin(self.at_leader(retry_reason)).await,
             Route::Unlocked => return Box::pin(self.unlocked()).await,
             Route::Attempt | Route::Staged => return Box::pin(self.alone(route)).await,
             Route::Blocked(shard) => QueueKind::Blocked(
@@ -487,8 +495,12 @@ impl JobSequence<'_> {
             self.jobs
                 .hints
                 .set_hashed(hot.into_iter(), said_by, Some(batch_leader));
-            for (plan, batch_leader) in self.plans.iter().zip(&leaders) {
-                self.jobs.hints.set(&plan.keys, said_by, *batch_leader);
+            // Removals come first, so that a write leaves the hint of a script on the same key.
+            for is_set in [false, true] {
+                let each = self.plans.iter().zip(&leaders);
+                for (plan, leader) in each.filter(|(_, leader)| leader.is_some() == is_set) {
+                    self.jobs.hints.set(&plan.keys, said_by, *leader);
+                }
             }
         }
         // Only the jobs before the first one that is not done count. An empty report means that all

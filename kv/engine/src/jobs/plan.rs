@@ -9,9 +9,9 @@
 use crate::job::Job;
 use bytes::Bytes;
 use kv_thresholds::Threshold;
-use kv_wire::slot::crc16;
-use kv_wire::txn::Claim;
+use kv_wire::slot::{self, crc16};
 use lru::LruCache;
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
@@ -32,7 +32,7 @@ const MAX_BATCH_KEYS: usize = 4096;
 /// A job with the keys that it is expected to need.
 pub(super) struct Plan {
     pub(super) job: Arc<dyn Job>,
-    /// The keys that the job names, followed by the learned ones.
+    /// The keys that the job names, in the order of its claims, followed by the learned ones.
     pub(super) keys: Vec<Bytes>,
     /// How many of `keys` the job names.
     named: usize,
@@ -70,8 +70,9 @@ impl Plan {
     }
 
     /// All keys that the job is known to need, perhaps with repetitions.
-    pub(super) fn known_keys(&self) -> Vec<Bytes> {
-        [&self.keys[..], &lock(&self.last).used].concat()
+    pub(super) fn known_keys(&self) -> SmallVec<Bytes, 2> {
+        let last = lock(&self.last);
+        self.keys.iter().chain(&last.used).cloned().collect()
     }
 
     /// The learned keys and the keys of the last execution, which the job may not have named.
@@ -138,8 +139,9 @@ impl Default for LearnedPatterns {
 impl LearnedPatterns {
     /// Makes the plan of a job, in a cluster with this number of shards.
     pub(super) fn plan(&self, job: Arc<dyn Job>, shards: u32) -> Arc<Plan> {
-        let claims = job.claims(shards, &Claim::default()).into_values();
-        let mut keys = Vec::from_iter(claims.flat_map(|claim| claim.keys.into_keys()));
+        let (mut keys, shard) = (job.named_keys(), |key: &Bytes| slot::shard(key, shards));
+        keys.sort_unstable_by(|a, b| (shard(a), a).cmp(&(shard(b), b)));
+        keys.dedup();
         let (named, mut varying_keys) = (keys.len(), 0);
         if let Some(pattern_id) = job.pattern_id().filter(|_| named <= FEW_KEYS)
             && let Some(pattern) = lock(&self.patterns).get(&pattern_id)

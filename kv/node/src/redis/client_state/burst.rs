@@ -5,7 +5,10 @@
 //!
 //! A burst takes only commands that need nothing but execution and a reply. Any other request is
 //! turned away without a reply, even a wrong one, and is left to [`ClientState::begin`].
+//!
+//! Scripts on contended keys, and the writes beside them, are [executed as jobs](super::contended).
 
+use super::contended::{OpenJobs, SentJobs};
 use super::dispatch::ParseContext;
 use super::login::check_command;
 use super::requests::{Requests, Unexecuted};
@@ -27,6 +30,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::LazyLock;
 use std::task::{Context, Poll};
+use std::vec::IntoIter;
 use world::clock::{Instant, now};
 use world::random::random_u64;
 use world::rng::Rng;
@@ -56,15 +60,39 @@ pub(super) struct Burst {
     pops: VecDeque<(usize, Pop)>,
 }
 
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would cost each burst an allocation"
+)]
 enum State {
     Idle,
     Open(OpenBurst),
     Sent(SentBurst),
+    Contended(SentJobs),
+}
+
+/// The results of the first requests of a burst, in their order.
+pub(in crate::redis) enum Results {
+    Shared(BurstResults),
+    Contended(IntoIter<BurstResult>),
+}
+
+impl Iterator for Results {
+    type Item = BurstResult;
+
+    fn next(&mut self) -> Option<BurstResult> {
+        match self {
+            Results::Shared(results) => results.next(),
+            Results::Contended(results) => results.next(),
+        }
+    }
 }
 
 /// A burst that takes further requests.
 struct OpenBurst {
     burst: kv_engine::Burst,
+    /// The commands, if the keys of the first are contended. `burst` then stays empty.
+    jobs: OpenJobs,
     parse_context: ParseContext,
     /// The operations since a `MULTI`. They join as one atomic write at `EXEC`.
     queued: Option<Vec<Op>>,
@@ -120,7 +148,7 @@ impl ClientState {
 
     /// Whether a burst is under way.
     pub(in crate::redis) fn has_sent_burst(&self) -> bool {
-        matches!(self.burst.state, State::Sent(_))
+        matches!(self.burst.state, State::Sent(_) | State::Contended(_))
     }
 
     /// When the burst that is under way was opened. `None` if none is under way.
@@ -136,7 +164,7 @@ impl ClientState {
     /// The number of scripts in the open burst, whose replies will need memory.
     pub(in crate::redis) fn gathered_scripts(&self) -> usize {
         match &self.burst.state {
-            State::Open(open) => open.burst.scripts(),
+            State::Open(open) => open.burst.scripts() + open.jobs.scripts(),
             _ => 0,
         }
     }
@@ -207,6 +235,7 @@ impl ClientState {
         self.burst.context.keep_waiting(None);
         self.burst.state = State::Open(OpenBurst {
             burst: kv_engine::Burst::new(self.mixing.has_reads(self.burst.began)),
+            jobs: OpenJobs::default(),
             parse_context: self.parse_context(),
             queued: None,
         });
@@ -251,11 +280,19 @@ impl ClientState {
             let until = self.burst.began + SPACED_REPLIES * self.port.context.timeout();
             self.burst.context.keep_waiting(Some(until));
         }
-        let (context, State::Open(OpenBurst { burst, queued, .. })) =
-            (self.burst.context.engine(), &mut self.burst.state)
+        let (context, State::Open(open)) = (self.burst.context.engine(), &mut self.burst.state)
         else {
             return None;
         };
+        let OpenBurst {
+            burst,
+            jobs,
+            queued,
+            ..
+        } = open;
+        if !jobs.is_empty() && !matches!(op, Some(kv_redis::Op::Write(_))) {
+            return Some(jobs.turn_away());
+        }
         Some(match (op, command.action, &mut *queued) {
             (Some(kv_redis::Op::Read(read)), _, None) => {
                 context.join_read(burst, read, self.read_only)
@@ -263,7 +300,12 @@ impl ClientState {
             (Some(mut op), _, None) => {
                 // If this is a pop, its elements go back unless its reply is sent.
                 let pop = self.port.follow_pop(&mut op);
-                let joined = context.join_write(burst, vec![Op::Redis(op)]);
+                let leader = burst.is_empty().then(|| context.leader_hint(op.key_list()));
+                let (leader, ops) = (leader.flatten(), vec![Op::Redis(op)]);
+                let joined = match jobs.is_meant(leader) {
+                    true => jobs.add_write(context, leader, ops),
+                    false => context.join_write(burst, ops),
+                };
                 let index = (joined == JoinResult::Yes).then_some(self.burst.requests.len());
                 self.burst.pops.extend(index.zip(pop));
                 joined
@@ -285,7 +327,7 @@ impl ClientState {
         })
     }
 
-    /// Offers a script to the engine's burst, if this server has its code at hand. `None` means
+    /// Offers a script to the burst, if this server has its code at hand. `None` means
     /// [`JoinResult::No`].
     fn add_script(&mut self, task: Task) -> Option<JoinResult> {
         let (Task::Script(request), State::Open(open @ OpenBurst { queued: None, .. })) =
@@ -300,7 +342,7 @@ impl ClientState {
         let (port, began, seed) = (&self.port, self.burst.began, seeds.next_u64());
         // Under a `maxmemory` limit that refuses writes, each script needs a check of its own.
         (!port.context.has_binding_limits()).then_some(())?;
-        let (script, keys) = port.shared.scripts.at_once(
+        let script = port.shared.scripts.at_once(
             request,
             port.kind,
             &self.rights,
@@ -316,11 +358,13 @@ impl ClientState {
             self.burst.relay = Some(relay.into());
         }
         let context = self.burst.relay.as_deref().unwrap_or(&self.burst.context);
-        Some(
-            context
-                .engine()
-                .join_script(&mut open.burst, &script, &keys),
-        )
+        let (engine, keys) = (context.engine(), script.keys());
+        let leader = open.burst.is_empty().then(|| engine.leader_hint(&keys[..]));
+        let leader = leader.flatten();
+        Some(match open.jobs.is_meant(leader) {
+            true => open.jobs.add_script(leader, script),
+            false => engine.join_script(&mut open.burst, &*script.job(), &keys),
+        })
     }
 
     /// Whether an operation may join a burst: the user may send it, and it neither blocks, reads
@@ -343,18 +387,15 @@ impl ClientState {
     /// Sends the open burst. Returns the requests that were not sent: many reads after the
     /// last write, those of a transaction without its `EXEC`, or all if there was nothing to send.
     pub(in crate::redis) fn send_burst(&mut self) -> Vec<Unexecuted> {
-        let Burst {
-            context,
-            state,
-            requests,
-            joined,
-            began,
-            ..
-        } = &mut self.burst;
-        let sent = match std::mem::replace(state, State::Idle) {
-            State::Open(mut open) if *joined > 0 => {
-                *joined -= open.burst.shed_reads();
-                context.engine().send(open.burst)
+        let sent = match std::mem::replace(&mut self.burst.state, State::Idle) {
+            State::Open(open) if !open.jobs.is_empty() => {
+                let sent = self.send_jobs(open.jobs, self.burst.began);
+                sent.map(State::Contended)
+            }
+            State::Open(mut open) if self.burst.joined > 0 => {
+                self.burst.joined -= open.burst.shed_reads();
+                let sent = self.burst.context.engine().send(open.burst);
+                sent.map(State::Sent)
             }
             _ => None,
         };
@@ -362,7 +403,13 @@ impl ClientState {
             return self.dissolve_burst();
         };
         world::mark!("burst: it is sent");
-        *state = State::Sent(sent);
+        self.burst.state = sent;
+        let Burst {
+            requests,
+            joined,
+            began,
+            ..
+        } = &mut self.burst;
         let mut info = lock(&self.client.info);
         (info.last_command, info.active) =
             (Some(requests.get(*joined - 1).command.name), Some(*began));
@@ -372,9 +419,16 @@ impl ClientState {
 
     /// Polls for the results of the sent burst, which must then go to
     /// [`ClientState::answer_burst`].
-    pub(in crate::redis) fn poll_burst(&mut self, cx: &mut Context<'_>) -> Poll<BurstResults> {
+    pub(in crate::redis) fn poll_burst(&mut self, cx: &mut Context<'_>) -> Poll<Results> {
+        if let State::Contended(sent) = &self.burst.state {
+            let polled = self.poll_jobs(sent, cx);
+            return polled.map(|results| Results::Contended(results.into_iter()));
+        }
         match &mut self.burst.state {
-            State::Sent(sent) => self.burst.context.engine().poll_burst(sent, cx),
+            State::Sent(sent) => {
+                let polled = self.burst.context.engine().poll_burst(sent, cx);
+                polled.map(Results::Shared)
+            }
             _ => Poll::Pending,
         }
     }
@@ -386,7 +440,7 @@ impl ClientState {
     /// read is repeated, like one with a long reply.
     pub(in crate::redis) fn answer_burst(
         &mut self,
-        mut results: BurstResults,
+        mut results: Results,
         at: Instant,
         mut has_room: impl FnMut(usize) -> bool,
         mut put: impl FnMut(Cow<'static, Reply>, Option<Pop>),

@@ -11,6 +11,7 @@ mod acl;
 mod blocked;
 mod burst;
 mod change;
+mod contended;
 mod dispatch;
 mod echoes;
 mod login;

@@ -15,10 +15,9 @@ use world::account::Use;
 use world::net::BoxFuture;
 
 /// Counts in the metrics if an outcome shows that a limit was exceeded.
-fn count_limits(port: &Port, outcomes: &Outcomes) {
+pub(super) fn count_limits(port: &Port, outcomes: &[Outcome]) {
     if outcomes
         .iter()
-        .flatten()
         .any(|outcome| matches!(outcome, Outcome::TooLarge(_)))
     {
         port.instruments.measures().hit(Limit::Script);
@@ -27,7 +26,7 @@ fn count_limits(port: &Port, outcomes: &Outcomes) {
 
 impl ClientState {
     /// What the script runner needs of this connection, for tasks that begin now.
-    fn caller(&self) -> Caller {
+    pub(super) fn caller(&self) -> Caller {
         let (port, context) = (self.port.clone(), self.relay_context());
         // A keyless command within a task has a timeout of its own.
         let base = context.detached();
@@ -72,7 +71,7 @@ impl ClientState {
                 caller.is_full = Box::pin(is_full).await;
             }
             let outcomes = port.shared.scripts.perform(caller, tasks).await;
-            count_limits(&port, &outcomes);
+            count_limits(&port, outcomes.as_deref().unwrap_or_default());
             outcomes
         };
         world::sync::apart(Box::pin(computing), move || is_long)
@@ -113,7 +112,7 @@ impl ClientState {
         let port = self.port.clone();
         Box::pin(async move {
             let complete = |outcomes: Outcomes| {
-                count_limits(&port, &outcomes);
+                count_limits(&port, outcomes.as_deref().unwrap_or_default());
                 Completion {
                     counted: true,
                     ..Completion::reply(outcomes.map_or_else(|error| error, only_reply))

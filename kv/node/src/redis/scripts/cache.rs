@@ -30,6 +30,8 @@ pub(super) const RESPITE: Duration = Duration::from_secs(2);
 const KEPT: Duration = Duration::from_secs(1);
 /// The number of functions whose last library is remembered. The least recently used goes.
 const FUNCTION_NAMES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
+/// The number of sources of `EVAL` whose digest is remembered. The least recently used goes.
+const DIGESTS: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 
 /// A function as the library has it.
 #[derive(Clone)]
@@ -60,6 +62,8 @@ struct Known {
     /// By the hash of a function's name: whether it could write at its last call, and the digest of
     /// its library. That is only a guess for the next call.
     functions: LruCache<u64, (bool, String)>,
+    /// By a quick hash of a source, its digest. That is only a guess, since hashes may collide.
+    digests: LruCache<u64, String>,
 }
 
 impl Known {
@@ -71,6 +75,12 @@ impl Known {
     fn is_stored(&self, seen: Option<Instant>, at: Instant) -> bool {
         let is_covered = |seen| (self.lease.as_ref()).is_some_and(|lease| lease.covers(seen, at));
         seen.is_some_and(|seen| at < seen + KEPT || is_covered(seen))
+    }
+
+    /// The code whose source has last had this hash.
+    fn guess(&mut self, hash: u64) -> Option<Arc<Code>> {
+        let (code, _) = self.all.peek(self.digests.get(&hash)?)?;
+        Some(code.clone())
     }
 
     /// What the library has last said of flushes. `None`: it has never answered.
@@ -96,6 +106,7 @@ impl Cache {
             lease: None,
             silent: None,
             functions: LruCache::new(FUNCTION_NAMES),
+            digests: LruCache::sparse(DIGESTS),
         };
         Cache {
             max_bytes: (2 * Threshold::ScriptBytes.get()).min((memory / 16) as usize),
@@ -103,6 +114,18 @@ impl Cache {
             asking: Default::default(),
             changed: Notify::new(),
         }
+    }
+
+    /// The script that `EVAL` has brought. One that is in the cache needs no SHA-1 and no copy.
+    pub(super) fn code_of(&self, source: &[u8]) -> Result<Arc<Code>, Reply> {
+        let hash = xxh3_64(source);
+        let guess = lock(&self.known).guess(hash);
+        if let Some(code) = guess.filter(|code| code.name.is_none() && code.source[..] == *source) {
+            return Ok(code);
+        }
+        let code = Code::script(source)?;
+        lock(&self.known).digests.put(hash, code.digest.clone());
+        Ok(Arc::new(code))
     }
 
     /// Returns the code, and whether the library has it, as far as that is known now. `stored`:
@@ -368,4 +391,16 @@ async fn read_library(
         Ok(reply) => Ok(reply),
         Err(ReadFailure::Long(_)) => Ok(Reply::Null),
     }
+}
+
+#[test]
+fn a_source_that_is_in_the_cache_is_not_parsed_again() {
+    let cache = Cache::new(1 << 30);
+    let code_of = |source: &[u8]| cache.code_of(source).expect("it has no shebang");
+    let (first, _) = cache.add(code_of(b"return 1"), None);
+    assert!(Arc::ptr_eq(&code_of(b"return 1"), &first));
+    // The hash of another source collides with that of the first.
+    let (hash, digest) = (xxh3_64(b"return 2"), first.digest.clone());
+    lock(&cache.known).digests.put(hash, digest);
+    assert_eq!(code_of(b"return 2").digest, kv_script::digest(b"return 2"));
 }

@@ -21,6 +21,16 @@ use world::sync::lock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 impl Program {
+    /// The keys that it names, and the listed keys that it is expected to use.
+    fn claimed_keys(&self) -> impl Iterator<Item = Bytes> {
+        let may_read = move |key: &Bytes| {
+            self.rights
+                .may_by_any_rule(Right::Read, database::name(key))
+        };
+        let expected = self.listings.expected().into_iter().filter(may_read);
+        self.keys().chain(expected)
+    }
+
     /// About the memory that its scripts need for their arguments and keys.
     fn input_bytes(&self, keys: &Workspace<'_>) -> usize {
         let arguments = |step: &Step| match step {
@@ -55,12 +65,7 @@ impl Job for Program {
 
     fn claims(&self, shards: u32, unknown: &Claim) -> Claims {
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        let may_read = |key: &Bytes| {
-            self.rights
-                .may_by_any_rule(Right::Read, database::name(key))
-        };
-        let expected = self.listings.expected().into_iter().filter(may_read);
-        for key in self.keys().chain(expected) {
+        for key in self.claimed_keys() {
             let of_shard = all.entry(slot::shard(&key, shards)).or_default();
             of_shard.push((key, true));
         }
@@ -69,6 +74,10 @@ impl Job for Program {
             (shard, Claim { keys, ..*unknown })
         };
         all.into_iter().map(claim).collect()
+    }
+
+    fn named_keys(&self) -> Vec<Bytes> {
+        self.claimed_keys().collect()
     }
 
     fn may_store(&self) -> bool {
@@ -183,6 +192,9 @@ impl Job for Program {
     fn encode(&self, with_source: bool) -> Bytes {
         // Another server executes it next, so an execution here has been discarded.
         *lock(&self.history.denied) = None;
-        light::encode_program(self, with_source)
+        match &self.received {
+            Some(encoded) if !with_source => encoded.clone(),
+            _ => light::encode_program(self, with_source),
+        }
     }
 }

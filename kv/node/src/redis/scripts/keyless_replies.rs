@@ -48,6 +48,11 @@ impl KeylessReplies {
         ))
     }
 
+    /// Whether the last execution was missing a reply.
+    pub(super) fn is_missing(&self) -> bool {
+        lock(&self.wanted).is_some()
+    }
+
     /// Fetches the reply that the last execution was missing, and returns false if there is none.
     /// The error ends the whole transaction, which must not commit its other commands around one
     /// that the cluster could not answer.

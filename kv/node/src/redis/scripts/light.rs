@@ -14,8 +14,10 @@ use kv_machine::query::Programs;
 use kv_redis::Keyspace;
 use kv_script::{Code, Invocation};
 use kv_thresholds::Threshold;
+use kv_wire::api::Op;
 use kv_wire::program::{EncodedProgram, EncodedStep};
 use kv_wire::txn::workspace::Workspace;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -137,8 +139,12 @@ impl LightRunner {
                 }
             })
         };
+        let mut decoded = Vec::with_capacity(steps.len());
+        for encoded in steps {
+            decoded.push(step(encoded)?);
+        }
         Some(Program {
-            steps: steps.into_iter().map(step).collect::<Option<_>>()?,
+            steps: decoded,
             rights: grants.map_or_else(Rights::all, Rights::granted),
             // A server of 0.5.0 sends the level of its own group, which may have none yet.
             level: level.max(ctrler_client::level::LOWEST_SERVED),
@@ -146,13 +152,15 @@ impl LightRunner {
             keyless_replies: Default::default(),
             executions: self.executions.clone(),
             history: Default::default(),
+            received: None,
         })
     }
 }
 
 impl Runner for LightRunner {
-    fn job(&self, program: &Bytes) -> Option<Arc<dyn Job>> {
-        let program = self.program(program)?;
+    fn job(&self, encoded: &Bytes) -> Option<Arc<dyn Job>> {
+        let mut program = self.program(encoded)?;
+        program.received = Some(encoded.clone());
         // A write knows which values it needs, and what it stores.
         Some(match program.as_write() {
             Some(ops) if ops.len() == program.steps.len() => PlainJob::new(ops),
@@ -161,14 +169,20 @@ impl Runner for LightRunner {
     }
 
     fn prepare(&self, programs: &[Bytes]) -> Option<Programs> {
-        let programs: Vec<Program> = programs.iter().map_while(|one| self.program(one)).collect();
+        let decoded = programs.iter().map_while(|one| self.program(one));
+        let programs: SmallVec<Program, 1> = decoded.collect();
         if programs.is_empty() {
             return None;
         }
+        let is_watch = |step: &Step| matches!(step, Step::Op(Op::Expect { .. }));
+        let has_watch = (programs.iter()).any(|program| program.steps.iter().any(is_watch));
         Some(Programs(Box::new(move |keys: &mut Workspace<'_>| {
+            if !has_watch {
+                keys.compare_no_versions();
+            }
             let (began, unix_us) = (now(), 1000 * keys.now().unix_ms as i64);
-            let mut all = Vec::new();
-            for program in &programs {
+            let mut all = Vec::with_capacity(programs.len());
+            for program in programs.iter() {
                 let Some(outcomes) = program.run_lightly(keys, unix_us) else {
                     break;
                 };

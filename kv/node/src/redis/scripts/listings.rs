@@ -97,6 +97,11 @@ impl Listings {
         Ok((names, next))
     }
 
+    /// Whether the last execution was missing a listing.
+    pub(super) fn is_missing(&self) -> bool {
+        lock(&self.wanted).is_some()
+    }
+
     /// Lists the keys that the last execution was missing, and returns false if there are none.
     pub(super) async fn supply(&self, context: &CommandContext) -> Result<bool, Reply> {
         let Some((pattern, cursor)) = lock(&self.wanted).take() else {

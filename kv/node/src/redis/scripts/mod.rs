@@ -23,6 +23,7 @@ mod request;
 mod sharing;
 mod trace;
 
+pub(super) use burst::ReadyScript;
 pub(super) use keyless_replies::KeylessCommand;
 pub(crate) use light::LightRunner;
 pub(super) use pipeline::Pipeline;
@@ -132,7 +133,7 @@ impl Caller {
         denial.inspect(|why| self.log_denial(why));
     }
 
-    fn log_denial(&self, denial: &Denial) {
+    pub(super) fn log_denial(&self, denial: &Denial) {
         (self.denied)(denial);
         let by = audit::who_at(self.rights.user().map(|(name, _)| name), self.from);
         self.context
@@ -244,6 +245,7 @@ impl Scripts {
                 footprint,
                 caller.is_full,
             ),
+            received: None,
         })
     }
 
@@ -301,8 +303,8 @@ impl Scripts {
         let found = match request.script {
             Script::Source => {
                 self.cache.refresh(&caller.context).await;
-                Code::script(&request.name).map(|code| {
-                    let (code, is_stored) = self.cache.add(code.into(), None);
+                self.cache.code_of(&request.name).map(|code| {
+                    let (code, is_stored) = self.cache.add(code, None);
                     unshared.extend((!is_stored).then(|| code.clone()));
                     with_flags(code)
                 })

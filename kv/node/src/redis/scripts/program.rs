@@ -19,6 +19,7 @@ use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op, Outcome};
 use kv_wire::execute::{self, failed};
 use kv_wire::txn::workspace::{MissingData, Workspace};
+use smallvec::SmallVec;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 use world::clock::{now, unix_ms};
@@ -37,6 +38,8 @@ pub(super) struct Program {
     pub(super) level: u32,
     pub(super) executions: Arc<Executions>,
     pub(super) history: ExecutionHistory,
+    /// The encoding in which another server has sent it.
+    pub(super) received: Option<Bytes>,
 }
 
 /// What has happened in the executions of a program so far.
@@ -85,6 +88,25 @@ pub(super) enum Step {
 }
 
 impl Step {
+    /// The keys that it names.
+    fn keys(&self) -> SmallVec<Bytes, 2> {
+        match self {
+            Step::Op(op) => op.key_list().into_iter().cloned().collect(),
+            Step::Script {
+                invocation,
+                database,
+                ..
+            } => invocation
+                .keys
+                .iter()
+                .map(|name| database::key(*database, name))
+                .collect(),
+            Step::Library(asked, _) => SmallVec::from_iter([library::key_of(*asked)]),
+            Step::Share(_) => SmallVec::from_iter([library::key_of(Library::ScriptLoad)]),
+            Step::Keyless(_) | Step::Reply(_) => SmallVec::new(),
+        }
+    }
+
     /// Whether a leader may run it.
     pub(super) fn is_light(&self) -> bool {
         match self {
@@ -175,21 +197,7 @@ impl Program {
 
     /// The keys that it names.
     pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {
-        let named = self.steps.iter().flat_map(|step| match step {
-            Step::Op(op) => op.key_list().into_iter().cloned().collect(),
-            Step::Script {
-                invocation,
-                database,
-                ..
-            } => invocation
-                .keys
-                .iter()
-                .map(|name| database::key(*database, name))
-                .collect(),
-            Step::Library(asked, _) => vec![library::key_of(*asked)],
-            Step::Share(_) => vec![library::key_of(Library::ScriptLoad)],
-            Step::Keyless(_) | Step::Reply(_) => Vec::new(),
-        });
+        let named = self.steps.iter().flat_map(Step::keys);
         named.chain(self.history.first_key.get().cloned())
     }
 
