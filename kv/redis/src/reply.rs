@@ -3,6 +3,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+/// The bytes that a reply's size counts for each element, besides its content.
+const FRAMING: usize = 16;
+
 /// Version of the protocol that a connection speaks; `HELLO` changes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Protocol {
@@ -108,24 +111,49 @@ impl Reply {
     }
 
     /// Bytes that it takes on the wire at most, about.
+    #[inline]
     pub fn size(&self) -> usize {
-        16 + match self {
-            Reply::Simple(text) | Reply::Error(text) | Reply::Double(text) | Reply::Text(text) => {
-                text.len()
-            }
+        match self {
+            Reply::Bulk(bytes) => FRAMING + bytes.len(),
+            other => other.measure(&mut false),
+        }
+    }
+
+    /// Its [size](Reply::size), if it can be sent as it is. `None`: it has an error, which a server
+    /// counts, or has yet to be [given its time of day](Reply::at).
+    #[inline]
+    pub fn size_if_final(&self) -> Option<usize> {
+        let mut is_final = true;
+        let size = self.measure(&mut is_final);
+        is_final.then_some(size)
+    }
+
+    /// Returns its size, and clears `is_final` if it has an error or depends on the time of day.
+    fn measure(&self, is_final: &mut bool) -> usize {
+        // Most elements are bytes, and need no call.
+        let mut of_element = |element: &Reply| match element {
+            Reply::Bulk(bytes) => FRAMING + bytes.len(),
+            other => other.measure(is_final),
+        };
+        let content = match self {
+            Reply::Simple(text) | Reply::Double(text) | Reply::Text(text) => text.len(),
             Reply::Bulk(bytes) => bytes.len(),
-            Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(Reply::size).sum(),
+            Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(of_element).sum(),
             Reply::Map(pairs) => pairs
                 .iter()
-                .map(|(key, value)| key.size() + value.size())
+                .map(|(key, value)| of_element(key) + of_element(value))
                 .sum(),
-            Reply::Integer(_)
-            | Reply::Null
-            | Reply::NullArray
-            | Reply::Boolean(_)
-            | Reply::Moment { .. }
-            | Reply::Until { .. } => 0,
-        }
+            Reply::Integer(_) | Reply::Null | Reply::NullArray | Reply::Boolean(_) => 0,
+            Reply::Error(text) => {
+                *is_final = false;
+                text.len()
+            }
+            Reply::Moment { .. } | Reply::Until { .. } => {
+                *is_final = false;
+                0
+            }
+        };
+        FRAMING + content
     }
 
     /// Writes a list that answers no request. RESP2 has no mark for that.
@@ -170,8 +198,8 @@ impl Reply {
                 };
                 number_line(out, mark, count);
                 for (key, value) in pairs {
-                    key.write(protocol, out);
-                    value.write(protocol, out);
+                    element(out, key, protocol);
+                    element(out, value, protocol);
                 }
             }
             Reply::Set(replies) => list(out, if v3 { b'~' } else { b'*' }, replies, protocol),
@@ -192,24 +220,76 @@ impl Reply {
 }
 
 fn line(out: &mut BytesMut, mark: u8, text: &[u8]) {
-    out.put_u8(mark);
-    out.put_slice(text);
-    out.put_slice(b"\r\n");
+    out.extend_from_slice(&[mark]);
+    out.extend_from_slice(text);
+    out.extend_from_slice(b"\r\n");
 }
 
 fn number_line(out: &mut BytesMut, mark: u8, number: impl itoa::Integer) {
     line(out, mark, itoa::Buffer::new().format(number).as_bytes());
 }
 
+#[inline]
 fn bulk(out: &mut BytesMut, bytes: &[u8]) {
-    number_line(out, b'$', bytes.len());
-    out.put_slice(bytes);
-    out.put_slice(b"\r\n");
+    // A header of a fixed length is stored without a call.
+    let digit = |unit: usize| b'0' + (bytes.len() / unit % 10) as u8;
+    match bytes.len() {
+        0..10 => out.extend_from_slice(&[b'$', digit(1), b'\r', b'\n']),
+        10..100 => out.extend_from_slice(&[b'$', digit(10), digit(1), b'\r', b'\n']),
+        100..1000 => out.extend_from_slice(&[b'$', digit(100), digit(10), digit(1), b'\r', b'\n']),
+        len => number_line(out, b'$', len),
+    }
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Writes an element of a list or a map. Most are bytes, and need no call.
+#[inline]
+fn element(out: &mut BytesMut, reply: &Reply, protocol: Protocol) {
+    match reply {
+        Reply::Bulk(bytes) => bulk(out, bytes),
+        other => other.write(protocol, out),
+    }
 }
 
 fn list(out: &mut BytesMut, mark: u8, replies: &[Reply], protocol: Protocol) {
     number_line(out, mark, replies.len());
     for reply in replies {
-        reply.write(protocol, out);
+        element(out, reply, protocol);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_of_any_length_have_that_length_in_their_header() {
+        for len in 0..1100 {
+            let (text, mut out) = ("x".repeat(len), BytesMut::new());
+            Reply::Array(vec![Reply::bulk(text.clone())]).write(Protocol::V2, &mut out);
+            assert_eq!(out[..], *format!("*1\r\n${len}\r\n{text}\r\n").as_bytes());
+        }
+    }
+
+    #[test]
+    fn a_reply_is_not_final_with_an_error_or_a_time_at_any_depth() {
+        let nested = |reply| {
+            let pairs = vec![(Reply::bulk("key"), Reply::Array(vec![reply]))];
+            Reply::Array(vec![Reply::Map(pairs), Reply::Null])
+        };
+        assert_eq!(nested(Reply::ok()).size_if_final(), Some(6 * FRAMING + 5));
+        let (remaining_ms, unix_ms, seconds) = (1, 1, true);
+        for reply in [
+            Reply::error("no"),
+            Reply::Moment {
+                remaining_ms,
+                seconds,
+            },
+            Reply::Until { unix_ms, seconds },
+        ] {
+            assert_eq!(reply.size_if_final(), None);
+            assert_eq!(nested(reply).size_if_final(), None);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The fast path that most commands take. A *burst* is a sequence of consecutive reads and writes,
-//! or of scripts, for one group, which go to the engine together. Typically, one read from the
-//! socket brings one burst, and its replies leave in one write.
+//! or of scripts, for one group, or of reads for any groups, which go to the engine together.
+//! Typically, one read from the socket brings one burst, and its replies leave in one write.
 //!
 //! This file decides when a connection opens, sends and collects a burst, and accounts for its
 //! memory. The client state decides which commands may join. A burst begins only when nothing is
@@ -102,24 +102,20 @@ impl ConnectionTask<'_> {
         };
         let (outbox, protocol, mut others) = (&mut self.outbox, self.client.protocol(), Vec::new());
         let anticipated = &mut self.anticipated_replies;
-        // Short, simple replies go straight into the outbox. The first reply that cannot, and all
+        // Short, final replies go straight into the outbox. The first reply that cannot, and all
         // later ones, take the general way through `push_completion`, which keeps their order.
         let put = |reply: Cow<'static, Reply>, pop| {
             // `keep_alive` has put this reply into the outbox in advance.
             if *anticipated > 0 {
                 return *anticipated -= 1;
             }
-            let is_final = matches!(
-                *reply,
-                Reply::Simple(_) | Reply::Bulk(_) | Reply::Integer(_) | Reply::Null
-            );
-            let is_short = is_final && reply.size() <= Threshold::LongReply.get();
-            match is_short && others.is_empty() && outbox.has_room() {
-                true => {
+            let is_short = |size: &usize| *size <= Threshold::LongReply.get();
+            match reply.size_if_final().filter(is_short) {
+                Some(size) if others.is_empty() && outbox.has_room() => {
                     outbox.attach_pop(pop);
-                    outbox.put(&reply, protocol)
+                    outbox.put_sized(&reply, size, protocol)
                 }
-                false => others.push((reply.into_owned(), pop)),
+                _ => others.push((reply.into_owned(), pop)),
             }
         };
         let unexecuted = self.client.answer_burst(results, now(), has_room, put);

@@ -174,8 +174,13 @@ impl Outbox {
 
     /// Encodes a reply, after any withheld ones.
     pub(super) fn put(&mut self, reply: &Reply, protocol: Protocol) {
+        self.put_sized(reply, reply.size(), protocol);
+    }
+
+    /// Like [`Outbox::put`], for a caller that knows the reply's [size](Reply::size).
+    pub(super) fn put_sized(&mut self, reply: &Reply, size: usize, protocol: Protocol) {
         self.release(usize::MAX);
-        self.out.reserve(reply.size());
+        self.out.reserve(size);
         reply.write(protocol, &mut self.out);
         self.held = self.held.max(self.out.capacity());
     }
