@@ -9,8 +9,8 @@
 //! The submodules have the kinds of work, and the methods of [`Context`]:
 //!
 //! - `burst` collects a burst and sends it, and `sent` awaits its results.
-//! - `read` executes one read, and `reads` a pipeline of them. `together` reads a pipeline's keys
-//!   in several shards as one snapshot.
+//! - `read` executes one read, and `reads` a pipeline of them. `together` reads a burst's keys in
+//!   several groups as one snapshot.
 //! - `writes` executes writes. `shape` classifies them for routing, `admission` delays them under
 //!   overload, and `in_doubt` has the earlier ones whose outcome is unknown.
 //! - `mixed` executes a pipeline's reads and writes together: in one entry, or if they keep
@@ -39,7 +39,7 @@ pub use mixed::{Mixed, Progress};
 // `are_spread` and `one_slot` check whether keys are in one hash slot.
 pub use port::{Port, are_spread, one_slot};
 pub use read::Read;
-pub use reads::Reads;
+pub use reads::{Reads, Setbacks};
 pub use sent::{BurstResult, BurstResults, SentBurst};
 // A `TentativeWrite` takes effect only if there is memory for its reply.
 pub use spread::load::LoadShare;

@@ -71,8 +71,8 @@ pub use cluster::{
 pub use cluster_level::ClusterLevel;
 pub use engine::{
     Burst, BurstResult, BurstResults, Caller, Context, Engine, JoinResult, LoadShare, Mixed, Port,
-    Programs, Progress, Read, Reads, RunSize, SentBurst, TentativeWrite, Work, Write, Writes,
-    are_spread, one_slot,
+    Programs, Progress, Read, Reads, RunSize, SentBurst, Setbacks, TentativeWrite, Work, Write,
+    Writes, are_spread, one_slot,
 };
 pub use failure::Failure;
 pub use in_doubt::InDoubtWrites;

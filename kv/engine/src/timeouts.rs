@@ -175,12 +175,6 @@ impl CommandTime {
         }
     }
 
-    /// Whether an earlier command of the connection has run out of time.
-    pub(crate) fn is_overdue(&self) -> bool {
-        matches!(self, CommandTime::OfConnection { timeouts, .. }
-            if lock(&timeouts.state).overdue.is_some())
-    }
-
     /// Returns the deadline for the command's next step, which waits for `target`. `None` means
     /// that the step must fail without waiting.
     pub fn allow(&self, target: WaitTarget) -> Option<StepDeadline> {

@@ -50,11 +50,10 @@ pub struct LeaderTime {
 
 /// Whether any member can answer a request from its state, once that has reached the read index.
 pub fn needs_no_leader(request: &Request) -> bool {
-    let is_read = |question: &Question| {
-        matches!(
-            question,
-            Question::Read(..) | Question::Probe(..) | Question::ReadKeys(..) | Question::Scan(..)
-        )
+    let is_read = |question: &Question| match question {
+        Question::Read(..) | Question::VersionedRead(..) | Question::Versions(_) => true,
+        Question::Probe(..) | Question::ReadKeys(..) | Question::Scan(..) => true,
+        Question::Programs(_) => false,
     };
     match request {
         Request::Read { .. } | Request::Scan { .. } | Request::ScanFiltered { .. } => true,

@@ -12,8 +12,9 @@ use crate::txn::effects::Effects;
 use crate::txn::shard_read::{Claim, ShardRead};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_redis::{Kind, Read, Reply};
+use kv_redis::{KeyList, Kind, Read, Reply};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -27,15 +28,17 @@ pub const POLL: Duration = Duration::from_millis(500);
 pub struct Questions {
     #[serde(deserialize_with = "bounded")]
     pub questions: Vec<Question>,
-    /// Most bytes of the reply to each read.
+    /// Most bytes of the reply to each read. From level 6 on, a read of several keys has as many
+    /// for each key, up to a limit of the group.
     pub limit: u64,
 }
 
 /// One request in a batch of [`Questions`]. No question changes any data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// Executes a read-only command on keys of this shard. A leader may answer by its lease, so
-    /// this is only for a reply that goes to a client.
+    /// Executes a read-only command whose first key is of this shard. From level 6 on, the others
+    /// may be of any shards of the group. A leader may answer by its lease, so this is only for a
+    /// reply that goes to a client.
     Read(ShardId, Read),
     /// Like `EXISTS` of one key, but a locked key counts as one that exists, so it never waits. A
     /// blocking pop asks this first, so that an empty key costs no log entry.
@@ -49,7 +52,32 @@ pub enum Question {
     /// Lists keys of these shards. The numbers are the cursor to start from, and about how many
     /// keys are wanted.
     Scan(RangeInclusive<ShardId>, u64, u32, ScanFilter),
+    /// Like [`Question::Read`], but also asks for the versions of the command's keys. Level 6.
+    VersionedRead(ShardId, Read),
+    /// Asks for the versions of keys in any shards of the group. Level 6.
+    Versions(#[serde(deserialize_with = "bounded")] Vec<Bytes>),
 }
+
+impl Question {
+    /// The keys of a read, or those whose versions are asked for. Other questions yield none.
+    #[inline]
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        // Keys that lie side by side are not listed, which would take an allocation for many.
+        let (adjacent, listed): (&[Bytes], _) = match self {
+            Question::Read(_, read) | Question::VersionedRead(_, read) => match read {
+                Read::Get(key) => (std::slice::from_ref(key), KeyList::new()),
+                Read::GetAll(keys) | Read::Exists(keys) => (&keys[..], KeyList::new()),
+                read => (&[], read.key_list()),
+            },
+            Question::Versions(keys) => (&keys[..], KeyList::new()),
+            _ => (&[], KeyList::new()),
+        };
+        adjacent.iter().chain(listed)
+    }
+}
+
+/// The [versions](crate::txn::KeyState::version) of keys, in the order of [`Question::keys`].
+pub type KeyVersions = SmallVec<u64, 2>;
 
 /// Which keys a scan returns.
 #[doc(hidden)]
@@ -83,6 +111,23 @@ pub enum QuestionReply {
     KeysRead(Box<ShardRead>),
     /// To a scan: the keys, and the next cursor. `None` means that its shards have no further keys.
     Keys(Vec<Bytes>, Option<u64>),
+    /// To [`Question::VersionedRead`]: the command's reply, and the versions of all its keys in the
+    /// same state.
+    Versioned(Reply, KeyVersions),
+    /// To [`Question::Versions`]: the versions of the first keys. They end before a key that is
+    /// locked or in another group, or whose version does not tell what it holds.
+    Versions(KeyVersions),
+}
+
+impl QuestionReply {
+    /// The command's reply, if this is the answer to a read and has one.
+    #[inline]
+    pub fn reply(&self) -> Option<&Reply> {
+        match self {
+            QuestionReply::Reply(reply) | QuestionReply::Versioned(reply, _) => Some(reply),
+            _ => None,
+        }
+    }
 }
 
 /// Updates the set of keys that a server awaits in a group. The leader keeps the set only in

@@ -36,6 +36,7 @@ mod scripts;
 mod search;
 mod sentinel;
 mod sharing;
+mod snapshots;
 mod spares;
 mod time_of_day;
 mod tracking;

@@ -2,26 +2,30 @@
 //! of its own.
 //!
 //! A *burst* is the consecutive reads, writes or scripts of a connection that go to one group. A
-//! burst of writes also has the few reads between and beside them, which its entry executes. The
-//! connection adds commands with the `join_` methods, calls [`Context::send`], and polls for the
-//! results (`sent.rs`). A command that the burst leaves without a result has had no effect. The
-//! connection retries it as [`Work`](super::Work), with the
+//! burst of writes also has the few reads between and beside them, which its entry executes. A
+//! burst of reads alone may go to several groups, as one snapshot (`together.rs`). The connection
+//! adds commands with the `join_` methods, calls [`Context::send`], and polls for the results
+//! (`sent.rs`). A command that the burst leaves without a result has had no effect. The connection
+//! retries it as [`Work`](super::Work), with the
 //! [retry reason](super::Caller::retry_reason) that the burst has reported.
 
 use super::Context;
-use super::port::one_slot;
+use super::port::are_spread;
 use super::sent::{BurstTarget, PendingReply, SentBurst, which_read};
 use super::shape::shows_version;
+use super::together::SnapshotPlan;
 use crate::job::Job;
 use crate::route::{Kind, Route, SenderView, Span, route};
 use crate::shared::Recipient;
 use crate::timeouts::StepDeadline;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::level::GROUP_READS;
 use kv_redis::{Read, Words};
 use kv_thresholds::Threshold;
 use kv_wire::api::{MAX_BATCH, Op};
-use kv_wire::question::Question;
+use kv_wire::capacity::are_many;
+use kv_wire::question::{MAX_QUESTIONS, Question};
 use kv_wire::slot;
 use kv_wire::step::{AtomicWrite, Share, Writes};
 
@@ -32,6 +36,13 @@ pub struct Burst {
     target: Option<BurstTarget>,
     /// A burst has commands of one kind, so two of `reads`, `writes` and `scripts` are empty.
     reads: Vec<Question>,
+    /// The reads from the first one on that needs another group than the target. They follow
+    /// `reads`.
+    snapshot: SnapshotPlan,
+    /// The number of keys in `snapshot`. It has at most as many as a query has questions.
+    snapshot_keys: usize,
+    /// The burst takes no read of another group than the target.
+    is_confined: bool,
     writes: Writes,
     /// The scripts, [encoded](Job::encode) for the leader.
     scripts: Vec<Bytes>,
@@ -89,6 +100,14 @@ impl Burst {
         }
     }
 
+    /// Creates a burst for reads. Unless it `may_spread`, they are all of one group.
+    pub(super) fn of_reads(may_spread: bool) -> Burst {
+        Burst {
+            is_confined: !may_spread,
+            ..Burst::default()
+        }
+    }
+
     /// Removes the reads after the last write if they are so many that they get a query. Returns
     /// how many it has removed.
     pub fn shed_reads(&mut self) -> usize {
@@ -100,7 +119,12 @@ impl Burst {
     }
 
     fn len(&self) -> usize {
-        self.writes.len() + self.reads.len() + self.scripts()
+        self.writes.len() + self.queried_reads() + self.scripts()
+    }
+
+    /// The number of reads that go into queries.
+    fn queried_reads(&self) -> usize {
+        self.reads.len() + self.snapshot.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -125,21 +149,40 @@ impl Context<'_> {
         } else if !burst.writes.is_empty() {
             return self.join_after_writes(burst, read);
         }
-        let slot = match &read {
-            Read::Get(key) => Some(slot::slot(key)),
-            read => Some(read.key_list())
-                .filter(|keys| !keys.is_empty())
-                .and_then(|keys| one_slot(keys).ok()),
-        };
-        let Some((slot, shards)) = slot.zip(self.known_shards()) else {
+        let keys = read.key_list();
+        let Some((first, shards)) = keys.first().zip(self.known_shards()) else {
             return JoinResult::No;
         };
-        let shard = slot::shard_of(slot, shards);
-        if !self.matches_target(burst, shard, || self.shared_with(shard, read_only)) {
+        let (shard, count) = (slot::shard(first, shards), keys.len());
+        let may_spread = || self.has_sessions() && self.engine.cluster.level() >= GROUP_READS;
+        let is_spread = are_spread(keys.iter().copied());
+        if is_spread && (count > MAX_QUESTIONS || are_many(count) || !may_spread()) {
             return JoinResult::No;
         }
-        burst.reads.push(Question::Read(shard, read));
-        JoinResult::Yes
+        let is_of_target = burst.snapshot.is_empty()
+            && self.matches_target(burst, shard, || self.shared_with(shard, read_only))
+            && (!is_spread
+                || self.engine.cluster.has_one_group()
+                || (keys[1..].iter())
+                    .all(|key| self.matches_target(burst, slot::shard(key, shards), || None)));
+        drop(keys);
+        if is_of_target {
+            burst.reads.push(Question::Read(shard, read));
+            return JoinResult::Yes;
+        }
+        let may_begin = || burst.target.is_some() && !burst.is_confined && may_spread();
+        if burst.snapshot.is_empty() && !may_begin() {
+            return JoinResult::No;
+        }
+        let is_full = burst.snapshot_keys + count > MAX_QUESTIONS;
+        if is_full && !burst.is_empty() {
+            JoinResult::Next
+        } else if is_full || !burst.snapshot.add(self, read, shard, shards) {
+            JoinResult::No
+        } else {
+            burst.snapshot_keys += count;
+            JoinResult::Yes
+        }
     }
 
     /// Offers a read to a burst of writes. It takes one more than may follow its last write, by
@@ -164,7 +207,7 @@ impl Context<'_> {
 
     /// Whether a command of the other kind may follow the reads or writes of a burst.
     fn may_mix(self, burst: &Burst) -> bool {
-        burst.reads.len().max(burst.last_reads) <= Threshold::LoggedReads.get()
+        burst.queried_reads().max(burst.last_reads) <= Threshold::LoggedReads.get()
             && !burst.is_unmixed
             && self.may_log_reads()
     }
@@ -192,9 +235,11 @@ impl Context<'_> {
 
     /// Offers a write to a burst.
     pub fn join_write(self, burst: &mut Burst, ops: Vec<Op>) -> JoinResult {
-        let follows_reads = !burst.reads.is_empty() || burst.last_reads > 0;
+        let follows_reads = burst.queried_reads() > 0 || burst.last_reads > 0;
         if !burst.scripts.is_empty() || follows_reads && !self.may_mix(burst) {
             return JoinResult::Next;
+        } else if !burst.snapshot.is_empty() {
+            return JoinResult::No;
         }
         // `false`: it is no `TentativeWrite`, which would need locks.
         let shape = |shards| self.shape_of(&ops, shards, false).ok();
@@ -299,15 +344,20 @@ impl Context<'_> {
             true => which_read(&burst.writes),
             false => Vec::new(),
         };
-        let awaited = if !burst.writes.is_empty() {
+        let may_be_long = (burst.reads.first()).is_some_and(|first| first.keys().count() > 1);
+        let awaited = if count == 0 {
+            return None;
+        } else if !burst.writes.is_empty() {
             let (run, deadline) = (Share::Run(burst.writes), target.step_deadline.until());
             PendingReply::Writes(self.engine.entries.add(address, run, deadline))
         } else if !burst.scripts.is_empty() {
             PendingReply::Scripts(queries.add(address, vec![Question::Programs(burst.scripts)]))
+        } else if burst.snapshot.is_empty() {
+            PendingReply::Reads(queries.add(address, burst.reads), may_be_long)
         } else {
-            PendingReply::Reads(queries.add(address, burst.reads))
+            PendingReply::Snapshot(Box::new(burst.snapshot.send(self, address, burst.reads)))
         };
-        (count > 0).then_some(SentBurst {
+        Some(SentBurst {
             target,
             awaited,
             count,

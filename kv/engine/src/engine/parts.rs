@@ -49,13 +49,17 @@ fn divide(keys: &[Bytes], shards: u32) -> Vec<Part> {
     parts.into_values().collect()
 }
 
-/// Adds the reply of a part to the reply of the whole command: a count, or an element for each key.
-/// Any other reply, such as an error, is returned as `Err`.
-fn merge(whole: &mut Reply, part: Part, reply: Reply) -> Result<(), Reply> {
+/// Adds the reply of a part to the reply of the whole command: a count, or an element for each key,
+/// which goes to its position. Any other reply, such as an error, is returned as `Err`.
+pub(super) fn merge(
+    whole: &mut Reply,
+    positions: impl IntoIterator<Item = usize>,
+    reply: Reply,
+) -> Result<(), Reply> {
     match (whole, reply) {
         (Reply::Integer(sum), Reply::Integer(count)) => *sum += count,
         (Reply::Array(elements), Reply::Array(part_elements)) => {
-            (part.positions.into_iter().zip(part_elements))
+            (positions.into_iter().zip(part_elements))
                 .for_each(|(position, element)| elements[position] = element)
         }
         (_, other) => return Err(other),
@@ -105,7 +109,7 @@ impl Context<'_> {
         }
         let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_PARTS);
         while let Some((reply, part)) = reads.next().await {
-            if let Err(other) = merge(&mut whole, part, reply?) {
+            if let Err(other) = merge(&mut whole, part.positions, reply?) {
                 return Ok(other);
             }
         }
@@ -167,7 +171,7 @@ impl Context<'_> {
                     Reply::Array(values)
                 }
             };
-            if let Err(other) = merge(&mut whole, part, reply) {
+            if let Err(other) = merge(&mut whole, part.positions, reply) {
                 return Ok(other);
             }
         }

@@ -1,8 +1,8 @@
 //! Executes one read, on keys of any shards, through the retry loop.
 //!
 //! A read comes here if no shared query has answered it. A read of one hash slot goes to a member
-//! of its group. Any other is coordinated here: first optimistically, and under locks if its keys
-//! change.
+//! of its group. Any other is coordinated here: first optimistically, unless a snapshot has just
+//! tried that, and under locks if its keys change.
 
 use super::port::{are_spread, one_slot};
 use super::{Context, Work};
@@ -36,12 +36,25 @@ pub struct Read<'a> {
 struct ReadTask<'a> {
     context: Context<'a>,
     work: Read<'a>,
+    /// A snapshot has found that its keys change.
+    has_changed: bool,
 }
 
 impl Work for Read<'_> {
     type Done = Result<Reply, Failure>;
 
-    async fn execute(self, context: Context<'_>) -> Self::Done {
+    fn execute(self, context: Context<'_>) -> impl Future<Output = Self::Done> + Send {
+        self.execute_after(context, context.caller.retry_reason)
+    }
+}
+
+impl Read<'_> {
+    /// Executes the read. `retry_reason` says why a burst has not, if one has tried.
+    pub(super) async fn execute_after(
+        self,
+        context: Context<'_>,
+        retry_reason: Option<RetryReason>,
+    ) -> Result<Reply, Failure> {
         let shape = {
             let keys = self.read.key_list();
             let kind = match self.read {
@@ -64,6 +77,7 @@ impl Work for Read<'_> {
         let mut task = ReadTask {
             context,
             work: self,
+            has_changed: retry_reason == Some(RetryReason::Changed),
         };
         follow_routes(shape, &mut task).await
     }
@@ -77,7 +91,8 @@ impl RoutedTask for ReadTask<'_> {
             has_sessions: self.context.has_sessions(),
             may_share: false,
             may_join_batch: true,
-            is_contended: self.context.has_leader_hint(self.work.read.key_list()),
+            is_contended: self.has_changed
+                || self.context.has_leader_hint(self.work.read.key_list()),
         }
     }
 

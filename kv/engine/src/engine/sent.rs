@@ -1,11 +1,12 @@
 //! A [burst](super::Burst) that has been sent, and its results.
 //!
 //! The connection calls [`Context::poll_burst`] from its own `poll`. Reads wait for one shared
-//! query, and writes for one shared entry. Scripts have two phases: the leader executes them in a
-//! query, and their *effects*, the read set and the write set, are then validated and committed in
-//! an entry.
+//! query or for a snapshot, and writes for one shared entry. Scripts have two phases: the leader
+//! executes them in a query, and their *effects*, the read set and the write set, are then
+//! validated and committed in an entry.
 
 use super::Context;
+use super::together::Snapshot;
 use crate::failure::Failure;
 use crate::jobs::{AttemptGuard, leader_execution};
 use crate::route::RetryReason;
@@ -13,6 +14,7 @@ use crate::shared::{Answers, Recipient, ShardAddress, ShareOutcome};
 use crate::timeouts::{LEAST_TIME, StepDeadline};
 use ctrler_client::config::ShardId;
 use kv_redis::Reply;
+use kv_thresholds::Threshold;
 use kv_wire::api::Outcome;
 use kv_wire::question::QuestionReply;
 use kv_wire::step::{AtomicWrite, Share, WriteResult, lone_read};
@@ -79,7 +81,10 @@ type EntryReceiver = Receiver<Result<ShareOutcome, Failure>>;
 
 /// The reply for which a burst is waiting.
 pub(super) enum PendingReply {
-    Reads(Receiver<Answers>),
+    /// Reads of one group, and whether the first has several keys, so that its reply may be long.
+    Reads(Receiver<Answers>, bool),
+    /// Reads of several groups.
+    Snapshot(Box<Snapshot>),
     Writes(EntryReceiver),
     /// The first phase of scripts: their execution at the leader.
     Scripts(Receiver<Answers>),
@@ -132,6 +137,7 @@ impl Iterator for BurstResults {
             ResultSource::Reads(results) => match results.next()? {
                 QuestionReply::Reply(reply) => BurstResult::Reply(reply),
                 QuestionReply::Long(bytes) => BurstResult::Long(bytes as usize),
+                QuestionReply::Stopped(obstacle) => BurstResult::Retry(obstacle.into()),
                 _ => BurstResult::Retry(RetryReason::Unshared),
             },
             ResultSource::Writes(results, retry_reason) => match results.next() {
@@ -178,11 +184,21 @@ impl Context<'_> {
             )
         };
         Poll::Ready(BurstResults(match awaited {
-            PendingReply::Reads(receiver) => match ready!(Pin::new(receiver).poll(cx)) {
-                Ok(Ok(answers)) => ResultSource::Reads(answers.into_iter()),
+            PendingReply::Reads(receiver, may_be_long) => match ready!(Pin::new(receiver).poll(cx))
+            {
+                Ok(Ok(mut answers)) => {
+                    if let Some(first) = answers.first_mut().filter(|_| *may_be_long) {
+                        self.drop_unless_it_fits(first);
+                    }
+                    ResultSource::Reads(answers.into_iter())
+                }
                 Ok(Err(refusal)) => ResultSource::Failed(self.note_refusal(refusal), *count),
                 // The query has failed, so the reads are retried.
                 Err(_) => ResultSource::Reads(vec![QuestionReply::AskAlone].into_iter()),
+            },
+            PendingReply::Snapshot(snapshot) => match ready!(snapshot.poll(self, cx)) {
+                Ok(answers) => ResultSource::Reads(answers.into_iter()),
+                Err(refusal) => ResultSource::Failed(self.note_refusal(refusal), *count),
             },
             PendingReply::Writes(entry) => match ready!(poll_entry(entry)) {
                 Ok((written, retry)) => {
@@ -232,6 +248,15 @@ impl Context<'_> {
                 Err(failure) => ResultSource::Failed(failure, outcomes.len()),
             },
         }))
+    }
+
+    /// Replaces a long reply by its size, unless the server has memory for it at once. A connection
+    /// keeps the first reply of a burst in any case, and asks for the memory of the others itself.
+    fn drop_unless_it_fits(self, answer: &mut QuestionReply) {
+        let bytes = answer.reply().map_or(0, Reply::size);
+        if bytes > Threshold::LongReply.get() && !self.budget_of_replies().fits(bytes) {
+            *answer = QuestionReply::Long(bytes as u64);
+        }
     }
 
     /// Queues the effects of scripts for the group's next shared entry. Returns the receiver of its

@@ -2,9 +2,10 @@
 //! others: a follower can answer reads, but only the leader executes scripts.
 //!
 //! A *question* is one read, scan or *probe* (an `EXISTS` that waits for no lock), or the scripts
-//! of one caller. It joins only a request that has not left yet. So the quorum round that confirms
-//! the answer begins after the question has arrived, which keeps reads linearizable. A question
-//! that gets no answer is retried by its *owner*, the caller that has asked it.
+//! of one caller, or asks for the versions of keys. It joins only a request that has not left yet.
+//! So the quorum round that confirms the answer begins after the question has arrived, which keeps
+//! reads linearizable. A question that gets no answer is retried by its *owner*, the caller that
+//! has asked it.
 
 use super::forecast::{Forecast, ScriptId};
 use super::{Recipient, ShardAddress};
@@ -143,8 +144,13 @@ pub(crate) fn request(questions: Vec<Question>) -> Questions {
 /// The approximate size of a question.
 fn bytes(question: &Question) -> usize {
     match question {
-        Question::Read(_, Read::Get(key)) => key.len(),
-        Question::Read(_, read) => kv_redis::Op::Read(read.clone()).bytes(),
+        Question::Read(_, read @ Read::Words(_))
+        | Question::VersionedRead(_, read @ Read::Words(_)) => {
+            kv_redis::Op::Read(read.clone()).bytes()
+        }
+        Question::Read(..) | Question::VersionedRead(..) | Question::Versions(_) => {
+            question.keys().map(Bytes::len).sum()
+        }
         Question::Probe(_, key) => key.len(),
         Question::Scan(..) => 0,
         Question::ReadKeys(_, claim, _) => claim.keys.keys().map(Bytes::len).sum(),
@@ -159,8 +165,11 @@ impl BatchSender for Sender {
     fn fit(&self, _: Destination, items: &VecDeque<Item>) -> usize {
         let (mut count, mut size) = (0, 0);
         let fits = |item: &&Item| {
-            count += item.questions.len();
-            size += item.questions.iter().map(bytes).sum::<usize>();
+            for question in &item.questions {
+                // A read of several keys costs a query as much as single reads of them would.
+                count += question.keys().count().max(1);
+                size += bytes(question);
+            }
             count <= MAX_QUESTIONS && size <= Threshold::SharedRunBytes.get()
         };
         items.iter().take_while(fits).count()

@@ -1,29 +1,28 @@
 //! Answers the [questions](kv_wire::question) of many connections in one query.
 
 use super::machine::KvMachine;
+use crate::features::keys::budget::MAX_KEYS;
+use crate::features::keys::peeked::{Lookahead, Peeked};
+use crate::features::keys::reading::{Timed, open};
 use crate::features::transactions::values::Audiences;
 use crate::formats::query::{Answer, Asked, Query};
 use crate::formats::row::encoded_len;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_redis::{Deadline, Read, Reply};
+use kv_redis::level::GROUP_READS;
+use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
-use kv_wire::api::{Response, ScanFilter, check_key, check_read};
+use kv_wire::api::{Response, ScanFilter, check_key};
 use kv_wire::question::{Question, QuestionReply};
 use kv_wire::slot;
 use kv_wire::step::{Obstacle, StepReply};
 use kv_wire::txn::check_keys;
-use raft::store::{Key, Rows, StoreError};
-use smallvec::SmallVec;
+use raft::store::{Rows, StoreError};
 use std::ops::RangeInclusive;
-use std::slice::from_ref;
 use world::clock::{Duration, now};
 
 /// A query takes no further question after this long: entries and ticks wait meanwhile.
 const TURN: Duration = Duration::from_millis(5);
-
-/// An answer, and the deadline until which it holds.
-type Timed = (Option<Deadline>, QuestionReply);
 
 impl KvMachine {
     /// Answers the first questions, at least one. One that would hold up the others stays open.
@@ -36,30 +35,25 @@ impl KvMachine {
         let (questions, limit) = (&asked.questions.questions, asked.questions.limit);
         let (began, mut bytes, mut programs) = (now(), 0, asked.programs.iter());
         let mut answers = Vec::with_capacity(questions.len());
-        let mut rows_found = SmallVec::new();
-        for (number, question) in questions.iter().enumerate() {
-            if number % Rows::AT_ONCE == 0 {
-                let next = questions[number..].iter().take(Rows::AT_ONCE);
-                let keys = next.map(|question| self.first_row(question));
-                rows_found = rows.peek(&SmallVec::<_, { Rows::AT_ONCE }>::from_iter(keys));
-            }
-            if let Question::Read(shard, Read::Get(key)) = question
-                && let Some(row) = rows_found[number % Rows::AT_ONCE]
-                && let (shards, locked) = (&self.shards, self.txns.locked(*shard))
-                && let Some(reply) = self
-                    .keys
-                    .get_plainly(shards, *shard, locked, key, row, limit)
-            {
-                bytes += reply.size();
-                answers.push((None, QuestionReply::Reply(reply)));
-                match bytes > Threshold::RunBytes.get() {
-                    true => break,
-                    false => continue,
-                }
-            }
+        let all_keys = questions.iter().flat_map(Question::keys);
+        let mut lookahead = Lookahead::new(&self.shards, rows, all_keys);
+        for question in questions {
+            let keys = lookahead.take(question.keys().count());
+            let most = self.most_bytes(limit, keys.len());
             let answer = match question {
-                Question::Read(_, read) if check_read(from_ref(read)).is_err() => Ok(open()),
-                Question::Read(shard, read) => self.answer_read(rows, *shard, now_ms, read, limit),
+                Question::Read(shard, read) | Question::VersionedRead(shard, read) => {
+                    let is_named = keys.first().is_some_and(|key| key.shard == Some(*shard));
+                    if is_named && self.readable(keys).len() == keys.len() {
+                        let versioned = matches!(question, Question::VersionedRead(..));
+                        let shards = &self.shards;
+                        (self.keys).answer_read(shards, rows, now_ms, read, keys, most, versioned)
+                    } else {
+                        Ok(open())
+                    }
+                }
+                Question::Versions(_) => {
+                    (self.keys).answer_versions(&self.shards, rows, now_ms, self.readable(keys))
+                }
                 Question::Probe(_, key) if check_key(key).is_err() => Ok(open()),
                 Question::Probe(shard, key) => {
                     let exists = [Read::Exists(vec![key.clone()])];
@@ -104,16 +98,20 @@ impl KvMachine {
                     _ => Ok((None, QuestionReply::Stopped(Obstacle::Heavy))),
                 },
             };
-            let answer = match answer {
+            let mut answer = match answer {
                 Err(error) if error.is_cold() && questions.len() > 1 => open(),
                 answer => answer?,
             };
-            bytes += match &answer.1 {
-                QuestionReply::Reply(reply) => reply.size(),
-                other => encoded_len(other),
-            };
+            match answer.1.reply().map(Reply::size) {
+                Some(size) if size > most => answer.1 = QuestionReply::Long(size as u64),
+                Some(size) => bytes += size,
+                None => bytes += encoded_len(&answer.1),
+            }
             answers.push(answer);
-            let is_quick = matches!(question, Question::Read(_, Read::Get(_)));
+            let is_quick = matches!(
+                question,
+                Question::Read(_, Read::Get(_)) | Question::VersionedRead(_, Read::Get(_))
+            );
             if bytes > Threshold::RunBytes.get() || !is_quick && began.elapsed() > TURN {
                 break;
             }
@@ -121,41 +119,31 @@ impl KvMachine {
         Ok(Answer::Each(answers))
     }
 
-    /// The row of the first key of a read, if that is of the shard which it names.
-    fn first_row(&self, question: &Question) -> Option<Key> {
-        let Question::Read(named, read) = question else {
-            return None;
-        };
-        let (shard, row) = self.shards.row_of(read.key_list().first()?)?;
-        (shard == *named).then_some(row)
+    /// Most bytes of the reply to a read of so many keys. It may have as many as single reads of
+    /// them would, up to the size at which a query ends.
+    fn most_bytes(&self, limit: u64, keys: usize) -> usize {
+        let limit = limit as usize;
+        match keys {
+            // A probe has no such keys, and its reply is a number.
+            0 => usize::MAX,
+            2.. if self.shards.level() >= GROUP_READS => {
+                let all = limit.saturating_mul(keys);
+                all.min(Threshold::RunBytes.get()).max(limit)
+            }
+            _ => limit,
+        }
     }
 
-    fn answer_read(
-        &self,
-        rows: &Rows,
-        shard: ShardId,
-        now_ms: u64,
-        read: &Read,
-        limit: u64,
-    ) -> Result<Timed, StoreError> {
-        let (locked, mut answered) = (self.txns.locked(shard), QuestionReply::AskAlone);
-        let keep = |reply: Reply| {
-            answered = match reply.size() as u64 {
-                bytes if bytes > limit => QuestionReply::Long(bytes),
-                _ => QuestionReply::Reply(reply),
-            }
+    /// The first keys of a question, up to one that is invalid, not served here or locked.
+    fn readable<'a>(&self, keys: &'a [Peeked<'a>]) -> &'a [Peeked<'a>] {
+        let is_readable = |Peeked { key, shard, .. }: &&Peeked<'_>| {
+            shard.is_some_and(|shard| {
+                check_key(key).is_ok()
+                    && self.shards.served_for_read(shard).is_ok()
+                    && !self.txns.locked(shard).has(key)
+            })
         };
-        let holds = self.keys.read_keys(
-            &self.shards,
-            rows,
-            shard,
-            now_ms,
-            locked,
-            from_ref(read),
-            limit,
-            keep,
-        )?;
-        Ok(holds.map_or_else(timed, |until| (until, answered)))
+        &keys[..keys.iter().take(MAX_KEYS).take_while(is_readable).count()]
     }
 
     /// Scans one shard after the other, up to one that is elsewhere or has locks.
@@ -200,10 +188,6 @@ impl KvMachine {
         }
         Ok(QuestionReply::AskAlone)
     }
-}
-
-fn open() -> Timed {
-    (None, QuestionReply::AskAlone)
 }
 
 /// What the answer to a single read says.

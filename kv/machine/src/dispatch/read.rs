@@ -208,22 +208,8 @@ impl KvMachine {
         limit: u64,
         respond: impl FnOnce(Vec<Reply>) -> Response,
     ) -> Result<Answer, StoreError> {
-        let (locked, mut replies) = (self.txns.locked(shard), Vec::with_capacity(reads.len()));
-        let keep = |reply| replies.push(reply);
-        let holds = self.keys.read_keys(
-            &self.shards,
-            rows,
-            shard,
-            now_ms,
-            locked,
-            reads,
-            limit,
-            keep,
-        )?;
-        Ok(holds.map_or_else(
-            |instead| instead,
-            |until| Answer::Timed(until, respond(replies)),
-        ))
+        let (shards, locked) = (&self.shards, self.txns.locked(shard));
+        (self.keys).read_keys(shards, rows, shard, now_ms, locked, reads, limit, respond)
     }
 
     fn page(&self) -> Page {

@@ -19,6 +19,7 @@ mod levels;
 mod lists;
 mod locks;
 mod plain;
+mod questions;
 mod quota;
 mod rules;
 mod shares;

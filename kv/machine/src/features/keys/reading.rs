@@ -3,6 +3,7 @@
 use super::Keys;
 use super::budget::Failure;
 use super::eviction::is_use;
+use super::peeked::Peeked;
 use super::view::View;
 use crate::features::shards::Shards;
 use crate::formats::locked::Locked;
@@ -14,7 +15,7 @@ use ctrler_client::config::ShardId;
 use kv_redis::{Deadline, Keyspace, Kind, Read, Reply};
 use kv_wire::api::{MAX_VALUE, Response};
 use kv_wire::execute::long_value;
-use kv_wire::question::AwaitedKeyState;
+use kv_wire::question::{AwaitedKeyState, KeyVersions, QuestionReply};
 use kv_wire::slot;
 use kv_wire::step::StepReply;
 use kv_wire::txn::{Fetch, MAX_FETCH};
@@ -44,35 +45,112 @@ pub(crate) fn only_string(mut replies: Vec<Reply>) -> Response {
     }
 }
 
-/// Until when the replies to reads hold. The error is the answer in their place.
-pub(crate) type Holds = Result<Option<Deadline>, Answer>;
+/// The answer to a question, and the deadline until which it holds.
+pub(crate) type Timed = (Option<Deadline>, QuestionReply);
 
-fn refused(response: Response) -> Result<Holds, StoreError> {
-    Ok(Err(Answer::Timed(None, response)))
+/// The answer to a question that has to be asked alone.
+pub(crate) fn open() -> Timed {
+    (None, QuestionReply::AskAlone)
+}
+
+fn refused(response: Response) -> Result<Answer, StoreError> {
+    Ok(Answer::Timed(None, response))
+}
+
+/// Until when that which a view has read holds, in the group's log time. `shard` is the one with
+/// which the view has begun.
+fn holds_until(shards: &Shards, shard: ShardId, now_ms: u64, view: &View<'_>) -> Option<Deadline> {
+    let (deadline, here) = (view.deadline()?, &shards[shard]);
+    let event = Event::Deadline {
+        at: deadline.log_ms,
+        time: here.time(now_ms),
+    };
+    observe(shards.site(), event);
+    Some(here.log_deadline(deadline))
 }
 
 impl Keys {
-    /// The short way of a `GET` whose row is at hand. `None`: it has to take the usual one, because
-    /// of its shard, a lock, a deadline or its length.
-    pub(crate) fn get_plainly(
+    /// Executes the read of a question on one state. `keys` are its keys, which must be served here
+    /// and not be locked. The values of a `GET` or an `MGET` are read only up to `limit` bytes.
+    pub(crate) fn answer_read(
         &self,
         shards: &Shards,
-        shard: ShardId,
-        locked: Locked<'_>,
-        key: &Bytes,
-        row: &[u8],
-        limit: u64,
-    ) -> Option<Reply> {
-        let fits = |value: &&[u8]| (Reply::Null.size() + value.len()) as u64 <= limit;
-        let value = value::plain(row).filter(|value| fits(value) && !locked.has(key))?;
-        shards.served_for_read(shard).ok()?;
-        world::mark!("read: a plain GET takes the short way");
-        self.note_reads([key]);
-        Some(Reply::Bulk(Bytes::copy_from_slice(value)))
+        rows: &Rows,
+        now_ms: u64,
+        read: &Read,
+        keys: &[Peeked<'_>],
+        limit: usize,
+        wants_versions: bool,
+    ) -> Result<Timed, StoreError> {
+        if is_use(read) {
+            self.note_reads(keys.iter().map(|peeked| peeked.key));
+        }
+        if let (Read::Get(_), [key]) = (read, keys)
+            && let Some(plain) = key.plain()
+        {
+            world::mark!("read: a plain GET takes the short way");
+            let reply = Reply::Bulk(Bytes::copy_from_slice(plain.value));
+            let answer = match wants_versions {
+                true => QuestionReply::Versioned(reply, KeyVersions::from([plain.version])),
+                false => QuestionReply::Reply(reply),
+            };
+            return Ok((None, answer));
+        }
+        if matches!(read, Read::Watch(_)) && keys.iter().any(|key| key.shard != keys[0].shard) {
+            return Ok(open());
+        }
+        self.answer_on_view(shards, rows, now_ms, keys, |view| {
+            if matches!(read, Read::Get(_) | Read::GetAll(_)) {
+                view.within(limit);
+            }
+            let reply = read.execute(view)?;
+            Ok(match view.withheld() {
+                0 if wants_versions => match view.versions(keys)? {
+                    all if all.len() == keys.len() => QuestionReply::Versioned(reply, all),
+                    _ => QuestionReply::AskAlone,
+                },
+                0 => QuestionReply::Reply(reply),
+                withheld => QuestionReply::Long((reply.size() + withheld) as u64),
+            })
+        })
     }
 
-    /// Executes reads on one state, and hands their replies to `keep`. A single value of more than
-    /// `limit` bytes is not read.
+    /// Answers a question for the versions of `keys`, which must be served here and not be locked.
+    pub(crate) fn answer_versions(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        now_ms: u64,
+        keys: &[Peeked<'_>],
+    ) -> Result<Timed, StoreError> {
+        self.answer_on_view(shards, rows, now_ms, keys, |view| {
+            view.versions(keys).map(QuestionReply::Versions)
+        })
+    }
+
+    /// Has a question answered on a view of its keys. It stays open if it exceeds a limit.
+    fn answer_on_view<'a>(
+        &self,
+        shards: &'a Shards,
+        rows: &'a Rows,
+        now_ms: u64,
+        keys: &'a [Peeked<'a>],
+        answer: impl FnOnce(&mut View<'a>) -> Result<QuestionReply, Failure>,
+    ) -> Result<Timed, StoreError> {
+        let Some(shard) = keys.first().and_then(|first| first.shard) else {
+            return Ok(open());
+        };
+        let (here, created) = (&shards[shard], self.counters(shard).more.created);
+        let target = shards.target(shard, here, here.time(now_ms), created);
+        let mut view = View::of_peeked(rows, target, shards, now_ms, keys);
+        match answer(&mut view) {
+            Ok(answer) => Ok((holds_until(shards, shard, now_ms, &view), answer)),
+            Err(failure) => failure.limit().map(|_| open()),
+        }
+    }
+
+    /// Executes reads of one shard on one state, and has `respond` make the response of their
+    /// replies. A single value of more than `limit` bytes is not read.
     pub(crate) fn read_keys(
         &self,
         shards: &Shards,
@@ -82,8 +160,8 @@ impl Keys {
         locked: Locked<'_>,
         reads: &[Read],
         limit: u64,
-        mut keep: impl FnMut(Reply),
-    ) -> Result<Holds, StoreError> {
+        respond: impl FnOnce(Vec<Reply>) -> Response,
+    ) -> Result<Answer, StoreError> {
         let here = match shards.served_for_read(shard) {
             Ok(here) => here,
             Err(refusal) => return refused(refusal),
@@ -102,12 +180,12 @@ impl Keys {
         }
         if is_locked {
             let keys = reads.iter().flat_map(Read::key_list);
-            return Ok(Err(Answer::Locked(keys.cloned().collect())));
+            return Ok(Answer::Locked(keys.cloned().collect()));
         }
         let uses = reads.iter().filter(|read| is_use(read));
         self.note_reads(uses.flat_map(Read::key_list));
-        let now_ms = here.time(now_ms);
-        let target = shards.target(shard, here, now_ms, self.counters(shard).more.created);
+        let created = self.counters(shard).more.created;
+        let target = shards.target(shard, here, here.time(now_ms), created);
         let mut view = View::of(rows, target);
         if let [Read::Type(key), Read::Get(_)] = reads
             && let Ok(Some(stat)) = view.stat(key)
@@ -125,21 +203,16 @@ impl Keys {
                 _ => {}
             }
         }
+        let mut replies = Vec::with_capacity(reads.len());
         for read in reads {
             match read.execute(&mut view) {
-                Ok(reply) => keep(reply),
+                Ok(reply) => replies.push(reply),
                 Err(Failure::TooLarge(reason)) => return refused(Response::Invalid(reason)),
                 Err(Failure::Store(error)) => return Err(error),
             }
         }
-        if let Some(deadline) = view.deadline() {
-            let event = Event::Deadline {
-                at: deadline.log_ms,
-                time: now_ms,
-            };
-            observe(shards.site(), event);
-        }
-        Ok(Ok(view.deadline().map(|at| here.log_deadline(at))))
+        let until = holds_until(shards, shard, now_ms, &view);
+        Ok(Answer::Timed(until, respond(replies)))
     }
 }
 

@@ -1,13 +1,17 @@
-//! The keys of a shard during a read.
+//! The keys of a shard during a read, or those of several shards of the group.
 
 use super::budget::{Budget, Failure};
+use super::peeked::Peeked;
+use crate::features::shards::Shards;
 use crate::formats::absence;
 use crate::formats::target::Target;
 use crate::formats::value::{self, Head, PIECE_BYTES, Stored};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::level::{ABSENT_VERSIONS, BASELINE, NEWEST};
-use kv_redis::{Deadline, Keyspace, Now, Stat};
+use kv_redis::{Deadline, Keyspace, Kind, Now, Stat};
+use kv_wire::question::KeyVersions;
+use kv_wire::slot;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -45,10 +49,29 @@ pub(super) fn join(
     Ok(whole.freeze())
 }
 
+/// What a view needs to go from one shard of the group to another.
+#[derive(Clone, Copy)]
+struct Group<'a> {
+    shards: &'a Shards,
+    /// The log time of the group. Each copy of a shard has a time of its own.
+    log_ms: u64,
+}
+
 /// The keys of a copy of a shard, read-only, at one log time.
 pub struct View<'a> {
     rows: &'a Rows,
+    /// The copy that has the key which was last looked up.
     target: Target,
+    /// Set if the keys are in several shards.
+    group: Option<Group<'a>>,
+    /// The time of the first target, in which `deadline` is counted.
+    first_ms: u64,
+    /// The keys that the command has yet to pass, if its query has looked them up.
+    peeked: &'a [Peeked<'a>],
+    /// The bytes of values that it may still return. See [`View::within`].
+    room: usize,
+    /// The bytes of the values for which it had no room.
+    withheld: usize,
     budget: Budget,
     /// The last key looked up, which may have expired. Most commands need its length first, then
     /// its value.
@@ -87,12 +110,45 @@ impl<'a> View<'a> {
         View {
             rows,
             target,
+            group: None,
+            first_ms: target.now.log_ms,
+            peeked: &[],
+            room: usize::MAX,
+            withheld: 0,
             budget: Budget::new(target.level),
             last: None,
             paged: BTreeMap::new(),
             deadline: None,
             flushed: None,
         }
+    }
+
+    /// The keys of a question, whose shards must be served here. `target` is the copy that has the
+    /// first of them, and `log_ms` is the log time of the group.
+    pub(super) fn of_peeked(
+        rows: &'a Rows,
+        target: Target,
+        shards: &'a Shards,
+        log_ms: u64,
+        peeked: &'a [Peeked<'a>],
+    ) -> View<'a> {
+        let is_spread = peeked.iter().any(|key| key.shard != Some(target.shard));
+        View {
+            group: is_spread.then_some(Group { shards, log_ms }),
+            peeked,
+            ..View::of(rows, target)
+        }
+    }
+
+    /// For a command that only passes values on. Once they exceed `bytes` together, a value is not
+    /// read, but is empty and counts as [withheld](View::withheld).
+    pub(super) fn within(&mut self, bytes: usize) {
+        self.room = bytes;
+    }
+
+    /// The bytes that the command's reply lacks.
+    pub(super) fn withheld(&self) -> usize {
+        self.withheld
     }
 
     /// For a read that bounds its own work.
@@ -102,23 +158,45 @@ impl<'a> View<'a> {
     }
 
     /// The earliest log time, and the earliest wall-clock time, at which a key read so far expires:
-    /// until then the replies are valid.
+    /// until then the replies are valid. The log time is that of the view's first copy.
     pub fn deadline(&self) -> Option<Deadline> {
-        let is_paused = self.target.now.is_paused();
-        self.deadline.map(|at| Deadline {
-            unix_ms: at.unix_ms.filter(|_| !is_paused),
-            ..at
-        })
+        self.deadline
+    }
+
+    /// What the query has found of a key, if the command takes its keys in their order.
+    fn peek(&mut self, key: &Bytes) -> Option<Peeked<'a>> {
+        let next = &self.peeked[..self.peeked.len().min(2)];
+        let index = next.iter().rposition(|peeked| peeked.key == key)?;
+        self.peeked = &self.peeked[index..];
+        Some(self.peeked[0])
+    }
+
+    /// Makes the copy that has a key the target.
+    fn turn_to(&mut self, key: &Bytes) {
+        let Some(Group { shards, log_ms }) = self.group else {
+            return;
+        };
+        let shard = self.peek(key).and_then(|peeked| peeked.shard);
+        let shard = shard.unwrap_or_else(|| slot::shard(key, shards.total()));
+        if shard != self.target.shard
+            && let Some(here) = shards.get(shard)
+        {
+            // 0: only `WATCH` needs that version, and it reads one shard.
+            self.target = shards.target(shard, here, here.time(log_ms), 0);
+            self.flushed = None;
+        }
     }
 
     /// The row of a key, even if it has expired.
     fn row(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
+        self.turn_to(key);
         if self.last.as_ref().is_none_or(|(last, _)| last != key) {
             self.budget.key()?;
-            let head = match self.rows.get(&self.target.data(key))? {
-                Some(row) => Some(value::head(self.rows, &row)?),
-                None => None,
+            let row = match self.peek(key).and_then(|peeked| peeked.row) {
+                Some(row) => Some(Bytes::copy_from_slice(row)),
+                None => self.rows.get(&self.target.data(key))?,
             };
+            let head = row.map(|row| value::head(self.rows, &row)).transpose()?;
             let living = head.as_ref().filter(|head| head.lives(self.target.now));
             let fields = living
                 .and_then(|head| head.value.field_ttls())
@@ -129,7 +207,13 @@ impl<'a> View<'a> {
                     log_ms: u64::MAX,
                     unix_ms: Some(at),
                 });
-            for deadline in living.and_then(Head::expires).into_iter().chain(field) {
+            let now = self.target.now;
+            let behind_ms = self.first_ms.wrapping_sub(now.log_ms) as i64;
+            for at in living.and_then(Head::expires).into_iter().chain(field) {
+                let deadline = Deadline {
+                    log_ms: at.log_ms.saturating_add_signed(behind_ms),
+                    unix_ms: at.unix_ms.filter(|_| !now.is_paused()),
+                };
                 let all = self.deadline.get_or_insert(deadline);
                 all.log_ms = all.log_ms.min(deadline.log_ms);
                 all.unix_ms = [all.unix_ms, deadline.unix_ms].into_iter().flatten().min();
@@ -141,6 +225,7 @@ impl<'a> View<'a> {
 
     /// The highest version that an absent key may have had.
     pub(crate) fn last_version(&mut self, key: &Bytes) -> Result<u64, Failure> {
+        self.turn_to(key);
         let (rows, target) = (self.rows, self.target);
         let flushed = match self.flushed {
             Some(flushed) => flushed,
@@ -150,9 +235,30 @@ impl<'a> View<'a> {
         Ok(flushed.max(absence::last_unflushed(rows, &target, key, self.row(key)?)?))
     }
 
+    /// The versions of the first of these keys, up to one whose version does not tell what it
+    /// holds.
+    pub(super) fn versions(&mut self, keys: &'a [Peeked<'a>]) -> Result<KeyVersions, Failure> {
+        let mut versions = KeyVersions::with_capacity(keys.len());
+        for (index, peeked) in keys.iter().enumerate() {
+            self.peeked = &keys[index..];
+            let version = match peeked.plain() {
+                Some(plain) => plain.version,
+                None if self.has_expired_fields(peeked.key)? => break,
+                None => match self.stat(peeked.key)? {
+                    Some(stat) => stat.version,
+                    None if self.target.level < ABSENT_VERSIONS => break,
+                    None => absence::ABSENT | self.last_version(peeked.key)?,
+                },
+            };
+            versions.push(version);
+        }
+        Ok(versions)
+    }
+
     /// Whether a key has fields that have expired, and are not removed yet. Until they are, its
     /// version does not tell what it holds.
     pub(crate) fn has_expired_fields(&mut self, key: &Bytes) -> Result<bool, Failure> {
+        self.turn_to(key);
         let now = self.target.now;
         Ok(self
             .head(key)?
@@ -204,6 +310,7 @@ impl<'a> View<'a> {
     }
 
     fn head(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
+        self.turn_to(key);
         let now = self.target.now;
         Ok(self.row(key)?.filter(|head| head.lives(now)))
     }
@@ -231,6 +338,14 @@ impl Keyspace for View<'_> {
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Failure> {
+        if let Some(plain) = self.peek(key).and_then(Peeked::plain) {
+            return Ok(Some(Stat {
+                kind: Kind::String,
+                len: plain.value.len(),
+                deadline: None,
+                version: plain.version,
+            }));
+        }
         Ok(self.head(key)?.map(|head| Stat {
             kind: head.value.kind(),
             len: head.value.len(),
@@ -240,7 +355,16 @@ impl Keyspace for View<'_> {
     }
 
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Failure> {
+        let Some(room) = self.room.checked_sub(range.len()) else {
+            self.withheld += range.len();
+            return Ok(Bytes::new());
+        };
+        self.room = room;
         self.budget.value(range.len())?;
+        if let Some(plain) = self.peek(key).and_then(Peeked::plain) {
+            return Ok(Bytes::copy_from_slice(&plain.value[range]));
+        }
+        self.turn_to(key);
         let (rows, target) = (self.rows, self.target);
         Ok(match self.head(key)?.map(|head| head.value.clone()) {
             Some(Stored::Whole(value) | Stored::Collection(.., value)) => part(&value, range),
@@ -255,6 +379,7 @@ impl Keyspace for View<'_> {
     }
 
     fn page(&mut self, key: &Bytes, number: u64) -> Result<Option<Bytes>, Failure> {
+        self.turn_to(key);
         if !self.paged.contains_key(key) {
             let collection = self.head(key)?.and_then(|head| head.value.paged());
             self.paged.insert(key.clone(), collection.unwrap_or(0));

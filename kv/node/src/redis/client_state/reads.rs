@@ -4,6 +4,7 @@
 
 use super::{ClientState, Completion, LongRead};
 use crate::redis::command_context::{CommandContext, PriorAttempt, ReadFailure};
+use kv_engine::Setbacks;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
 use std::collections::VecDeque;
@@ -14,8 +15,8 @@ use world::net::BoxFuture;
 pub(in crate::redis) struct Reads {
     pub(super) queue: VecDeque<Read>,
     read_only: bool,
-    /// An attempt to serve the reads together has achieved little, and so would the next.
-    has_failed: bool,
+    /// What has gone wrong in the attempts to serve the reads together.
+    setbacks: Setbacks,
     /// Set if a burst has already tried the first read.
     pub(super) prior_attempt: Option<PriorAttempt>,
 }
@@ -36,7 +37,7 @@ impl ClientState {
         Reads {
             queue: [first].into(),
             read_only: self.read_only,
-            has_failed: false,
+            setbacks: Setbacks::default(),
             prior_attempt,
         }
     }
@@ -56,7 +57,7 @@ impl ClientState {
             let together = kv_engine::Reads {
                 reads: reads.queue.make_contiguous(),
                 read_only,
-                has_failed: &mut reads.has_failed,
+                setbacks: &mut reads.setbacks,
             };
             // What has failed in a burst is not tried together with others again: either the size
             // of its long reply is known, or it goes alone.

@@ -41,6 +41,8 @@ pub(super) fn may_lease(query: &Query) -> bool {
         Question::Programs(programs) => programs.iter().all(only_reads),
         // A pop, a transaction, or the writes of a script that lists keys may depend on these.
         Question::Probe(..) | Question::ReadKeys(..) | Question::Scan(..) => false,
+        // A stale state of one group would make a snapshot show half of a transaction.
+        Question::VersionedRead(..) | Question::Versions(_) => false,
     };
     matches!(query, Query::Each(asked) if asked.questions.questions.iter().all(is_for_a_client))
 }
@@ -87,6 +89,8 @@ impl KvService {
         let prepare = |question: &Question| match question {
             Question::Programs(programs) => Some(self.runner.prepare(programs)),
             Question::Read(..)
+            | Question::VersionedRead(..)
+            | Question::Versions(_)
             | Question::Probe(..)
             | Question::ReadKeys(..)
             | Question::Scan(..) => None,
