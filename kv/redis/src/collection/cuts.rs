@@ -8,7 +8,7 @@
 //! ```
 
 use super::Collection;
-use super::codec::{MAX_COUNT, Reader, malformed, put_number};
+use super::codec::{Buffer, MAX_COUNT, Reader, malformed, put_number};
 use super::db::{CommandResult, Db, writing};
 use super::node::{cells, put_cell};
 use super::pages::Pages;
@@ -28,19 +28,19 @@ impl Pages<'_> {
 
     /// Gives up all pages below the cells of a node of this height.
     pub(super) fn discard(&self, height: u64, node: &[u8]) -> CommandResult<()> {
-        let mut bare = Vec::new();
+        let mut bare = Buffer::new();
         for cell in cells(node).filter(|cell| cell.count > 0) {
             put_cell(&mut bare, &[], cell.page, cell.count);
         }
         if bare.is_empty() {
             return Ok(());
         }
-        let below = self.take_top()?.map(|top| self.write(None, &top));
-        let mut top = Vec::with_capacity(bare.len() + 8);
+        let below = self.take_top()?.map(|top| self.write(None, top));
+        let mut top = Buffer::new();
         put_number(&mut top, below.transpose()?.map_or(0, |below| below + 1));
         put_number(&mut top, height);
-        top.extend(bare);
-        self.write(Some(CUT_PAGE), &top).map(drop)
+        let top = [&top[..], &bare].concat();
+        self.write(Some(CUT_PAGE), top.into()).map(drop)
     }
 
     /// Takes the height and the cells that were discarded last.
@@ -53,7 +53,7 @@ impl Pages<'_> {
             return Err(malformed());
         };
         if let Some(below) = below.checked_sub(1) {
-            self.write(Some(CUT_PAGE), &self.take(below)?)?;
+            self.write(Some(CUT_PAGE), self.take(below)?)?;
         }
         Ok(Some((height, top.slice_ref(reader.0))))
     }
@@ -63,7 +63,7 @@ impl Pages<'_> {
         while left > 0
             && let Some((height, node)) = self.pop()?
         {
-            let (most, mut rest) = (left - 1, Vec::new());
+            let (most, mut rest) = (left - 1, Buffer::new());
             for cell in cells(&node) {
                 let mut pages = cell.page..cell.page + if height == 0 { cell.count } else { 1 };
                 while left > 0

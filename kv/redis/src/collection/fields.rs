@@ -10,9 +10,10 @@
 //! store has [removed](expire_fields) it.
 
 use super::Collection;
-use super::codec::{Reader, put_bytes};
+use super::codec::{Buffer, Reader, joined, put_bytes};
 use super::db::{CommandResult, Db, for_each, writing};
 use super::table::Pair;
+use super::tree::Item;
 use crate::{KeyspaceMut, Kind, Reply};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -49,21 +50,20 @@ impl Lifetimes {
     }
 }
 
-fn by_time(deadline: u64, field: &[u8]) -> Vec<u8> {
-    [b"d", &deadline.to_be_bytes()[..], field].concat()
+fn by_time(deadline: u64, field: &[u8]) -> Buffer {
+    joined(&[b"d", &deadline.to_be_bytes(), field])
 }
 
-fn by_name(field: &[u8]) -> Vec<u8> {
-    let mut path = vec![b'f'];
+fn by_name(field: &[u8]) -> Buffer {
+    let mut path = joined(&[b"f"]);
     put_bytes(&mut path, field);
     path
 }
 
 /// The field and the deadline in an item that [`by_time`] has made.
-fn timed(item: Bytes) -> CommandResult<(Bytes, u64)> {
-    let mut reader = Reader(&item);
-    let [_, deadline @ ..] = reader.array::<9>()?;
-    Ok((item.slice_ref(reader.0), u64::from_be_bytes(deadline)))
+fn timed(item: Item<'_>) -> CommandResult<(Bytes, u64)> {
+    let before @ [_, deadline @ ..] = Reader(&item).array::<9>()?;
+    Ok((item.bytes_from(before.len()), u64::from_be_bytes(deadline)))
 }
 
 /// For a collection without deadlines, each of these reads no more than its table.
@@ -94,11 +94,7 @@ impl Collection<'_> {
 
     /// The fields with these ranks in the order of their deadlines, each with its own.
     pub(crate) fn deadlines(&self, ranks: Range<u64>) -> CommandResult<Vec<(Bytes, u64)>> {
-        self.index
-            .items(ranks, false)?
-            .into_iter()
-            .map(timed)
-            .collect()
+        self.index.map(ranks, false, timed)
     }
 
     pub(crate) fn deadline(&self, field: &[u8]) -> CommandResult<Option<u64>> {
@@ -146,7 +142,7 @@ impl Collection<'_> {
         }
         let path = by_name(field);
         let at = self.index.rank(&path)?;
-        let item = new.map(|new| [&path[..], &new.to_be_bytes()].concat());
+        let item = new.map(|new| joined(&[&path, &new.to_be_bytes()]));
         self.index.splice(at..at + u64::from(old.is_some()), item)?;
         if let Some(old) = old {
             let at = self.index.rank(&by_time(old, field))?;
@@ -162,8 +158,8 @@ impl Collection<'_> {
     pub(super) fn set_deadlines(&mut self, all: &[(Bytes, u64)]) -> CommandResult<()> {
         let both = |(field, at): &(Bytes, u64)| {
             [
-                by_time(*at, field),
-                [by_name(field), at.to_be_bytes().into()].concat(),
+                by_time(*at, field).to_vec(),
+                [&by_name(field)[..], &at.to_be_bytes()].concat(),
             ]
         };
         let mut items = Vec::from_iter(all.iter().flat_map(both));
@@ -199,7 +195,7 @@ impl Collection<'_> {
 
     /// The rest of the head of a hash.
     pub(super) fn lifetimes(&self) -> CommandResult<Bytes> {
-        let at = |rank| Ok(timed(self.index.get(rank)?)?.1.to_be_bytes());
+        let at = |rank| Ok(timed(Item::from(&self.index.get(rank)?))?.1.to_be_bytes());
         let end = match self.timed_len() {
             0 => return Ok(Bytes::new()),
             timed if timed < self.len() => u64::MAX.to_be_bytes(),

@@ -37,7 +37,7 @@ use crate::channels::Classes;
 use crate::level::CUT_PAGES;
 use crate::{Kind, Patch, Reply};
 use bytes::Bytes;
-use codec::{Reader, put_bytes, put_number};
+use codec::{Buffer, Reader, put_number};
 use db::{CommandResult, Db};
 use pages::Pages;
 use std::rc::Rc;
@@ -165,23 +165,30 @@ impl<'a> Collection<'a> {
     }
 
     /// Stores it. Only a stream and a document exist without elements.
-    pub(crate) fn save(mut self) -> CommandResult<()> {
+    pub(crate) fn save(self) -> CommandResult<()> {
         if self.living_len()? == 0 && !matches!(self.kind, Kind::Stream | Kind::Json) {
             return self.delete();
-        } else if self.kind == Kind::Hash {
-            self.rest = self.lifetimes()?;
         }
+        match self.kind {
+            Kind::Hash => self.store(&self.lifetimes()?),
+            _ => self.store(&self.rest),
+        }
+    }
+
+    /// Stores it with this rest of its head.
+    fn store(&self, rest: &[u8]) -> CommandResult<()> {
         let (paged, next, pages) = self.pages.finish();
-        let trees = [self.main.parts(), self.index.parts()];
-        let mut head = Vec::with_capacity(64 + trees[0].2.len() + trees[1].2.len());
-        put_number(&mut head, paged);
-        put_number(&mut head, next);
-        for (height, len, root) in trees {
-            put_number(&mut head, height);
-            put_number(&mut head, len);
-            put_bytes(&mut head, root);
-        }
-        head.extend_from_slice(&self.rest);
+        let mut numbers = Buffer::new();
+        put_number(&mut numbers, paged);
+        put_number(&mut numbers, next);
+        let [(middle, main), (_, index)] = [&self.main, &self.index].map(|tree| {
+            let (height, len, root) = tree.parts();
+            for number in [height, len, root.len() as u64] {
+                put_number(&mut numbers, number);
+            }
+            (numbers.len(), root)
+        });
+        let head = [&numbers[..middle], main, &numbers[middle..], index, rest].concat();
         let patch = Patch {
             kind: self.kind,
             fresh: self.fresh,
@@ -253,13 +260,13 @@ pub(crate) fn copy(
     }
     // What was cut off stays behind.
     if level >= CUT_PAGES {
-        let (mut own, mut rest) = (Vec::new(), Reader(&head));
+        let (mut own, mut rest) = (Buffer::new(), Reader(&head));
         rest.count()?;
         put_number(
             &mut own,
             pages.values().flatten().map(|page| page.len() as u64).sum(),
         );
-        head = [&own, rest.0].concat().into();
+        head = [&own[..], rest.0].concat().into();
     }
     db.patch(
         to,

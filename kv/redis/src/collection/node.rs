@@ -6,7 +6,7 @@
 //!  a child        2 × length + 1 │ the beginning of its first item │ its page   │ its items
 //! ```
 
-use super::codec::{MAX_COUNT, put_number, take_number};
+use super::codec::{Buffer, put_number, take_counts, take_number};
 use std::cmp::Ordering;
 
 /// Longest item that is whole in its cell, bytes.
@@ -31,12 +31,13 @@ impl<'a> Cell<'a> {
         if height == 0 { 1 } else { self.count }
     }
 
-    /// The order of its text and other bytes. Mostly the first four decide, which needs no call.
+    /// The order of its text and other bytes. Mostly whole words decide, which needs no call.
     #[inline]
     pub(super) fn compare(&self, other: &[u8]) -> Ordering {
-        match (self.text.first_chunk(), other.first_chunk()) {
-            (Some(a), Some(b)) if a != b => u32::from_be_bytes(*a).cmp(&u32::from_be_bytes(*b)),
-            _ => self.text.cmp(other),
+        let mut words = self.text.as_chunks().0.iter().zip(other.as_chunks().0);
+        match words.find(|(a, b)| a != b) {
+            Some((a, b)) => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
+            None => self.text.cmp(other),
         }
     }
 
@@ -46,9 +47,9 @@ impl<'a> Cell<'a> {
     }
 }
 
-pub(super) fn put_cell(node: &mut Vec<u8>, text: &[u8], page: u64, count: u64) {
+pub(super) fn put_cell(node: &mut Buffer, text: &[u8], page: u64, count: u64) {
     put_number(node, 2 * text.len() as u64 + u64::from(count > 0));
-    node.extend_from_slice(text);
+    node.extend_from_slice_copy(text);
     if count > 0 {
         put_number(node, page);
         put_number(node, count);
@@ -56,11 +57,11 @@ pub(super) fn put_cell(node: &mut Vec<u8>, text: &[u8], page: u64, count: u64) {
 }
 
 /// The cells of a node. They end before one that is malformed.
-pub(super) fn cells(node: &[u8]) -> impl Iterator<Item = Cell<'_>> {
+pub(super) fn cells(node: &[u8]) -> Cells<'_> {
     Cells(node)
 }
 
-struct Cells<'a>(&'a [u8]);
+pub(super) struct Cells<'a>(&'a [u8]);
 
 impl<'a> Iterator for Cells<'a> {
     type Item = Cell<'a>;
@@ -72,11 +73,11 @@ impl<'a> Iterator for Cells<'a> {
         let (text, mut rest) = rest.split_at_checked((header / 2) as usize)?;
         let (page, count) = match header % 2 {
             0 => (0, 0),
-            _ => (take_number(&mut rest)?, take_number(&mut rest)?),
+            _ => take_counts(&mut rest)?,
         };
-        let raw = &self.0[..self.0.len() - rest.len()];
+        let (raw, rest) = self.0.split_at_checked(self.0.len() - rest.len())?;
         self.0 = rest;
-        (page | count < MAX_COUNT).then_some(Cell {
+        Some(Cell {
             raw,
             text,
             page,
@@ -85,10 +86,53 @@ impl<'a> Iterator for Cells<'a> {
     }
 }
 
-/// Bytes of the first `count` cells.
-pub(super) fn offset(node: &[u8], count: u64) -> usize {
-    cells(node)
-        .take(count as usize)
-        .map(|cell| cell.raw.len())
-        .sum()
+/// A place between the cells of a node. The default is its beginning.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Place {
+    /// Bytes of the cells before it.
+    pub(super) offset: usize,
+    /// Number of the items that those stand for.
+    pub(super) items: u64,
+}
+
+impl Place {
+    /// The place behind the cell that begins here.
+    #[inline(always)]
+    fn behind(self, cell: Cell<'_>, height: u64) -> Place {
+        Place {
+            offset: self.offset + cell.raw.len(),
+            items: self.items + cell.items(height),
+        }
+    }
+
+    /// The cells of its node from here on, each with the place where it begins.
+    #[inline(always)]
+    pub(super) fn cells(
+        mut self,
+        node: &[u8],
+        height: u64,
+    ) -> impl Iterator<Item = (Place, Cell<'_>)> {
+        cells(&node[self.offset..]).map(move |cell| {
+            let behind = self.behind(cell, height);
+            (std::mem::replace(&mut self, behind), cell)
+        })
+    }
+
+    /// From here on, the place of the cell with a position of its node. Without such a cell it is
+    /// the place of the last inner cell, or behind the last cell of a leaf.
+    pub(super) fn seek(mut self, node: &[u8], height: u64, position: u64) -> Place {
+        let all = cells(&node[self.offset..]);
+        if height == 0 {
+            let passed = all.take(position.saturating_sub(self.items) as usize);
+            return passed.fold(self, |place, cell| place.behind(cell, 0));
+        }
+        for cell in all {
+            let behind = self.behind(cell, height);
+            if behind.items > position || behind.offset == node.len() {
+                break;
+            }
+            self = behind;
+        }
+        self
+    }
 }

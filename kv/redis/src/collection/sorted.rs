@@ -2,9 +2,10 @@
 //! a score and a member.
 
 use super::Collection;
-use super::codec::Reader;
+use super::codec::{Buffer, Reader, joined};
 use super::db::{CommandResult, for_each};
 use super::table::Slot;
+use super::tree::Item;
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -29,12 +30,12 @@ pub(crate) fn score_in(bytes: &[u8]) -> CommandResult<f64> {
     }))
 }
 
-fn item(member: &[u8], score: f64) -> Vec<u8> {
-    [&ordered(score), member].concat()
+fn item(member: &[u8], score: f64) -> Buffer {
+    joined(&[&ordered(score), member])
 }
 
-pub(crate) fn scored(item: Bytes) -> CommandResult<Scored> {
-    score_in(&item).map(|score| (item.slice(8..), score))
+pub(crate) fn scored(item: Item<'_>) -> CommandResult<Scored> {
+    score_in(&item).map(|score| (item.bytes_from(8), score))
 }
 
 impl Slot {
@@ -60,11 +61,7 @@ impl Collection<'_> {
 
     /// The members with these ranks, from the last if `reverse`.
     pub(crate) fn ranked(&self, ranks: Range<u64>, reverse: bool) -> CommandResult<Vec<Scored>> {
-        self.index
-            .items(ranks, reverse)?
-            .into_iter()
-            .map(scored)
-            .collect()
+        self.index.map(ranks, reverse, scored)
     }
 
     pub(crate) fn set_score(&mut self, slot: Slot, member: &[u8], score: f64) -> CommandResult<()> {
@@ -72,8 +69,8 @@ impl Collection<'_> {
             self.unrank(member, old)?;
         }
         self.main.fill(slot, member, &ordered(score))?;
-        self.index
-            .insert(self.rank(member, score)?, &item(member, score))
+        let item = item(member, score);
+        self.index.insert(self.index.rank(&item)?, &item)
     }
 
     /// Fills an empty set with different members.
@@ -82,7 +79,7 @@ impl Collection<'_> {
             .set_all(all.iter().map(|(member, score)| (member, ordered(*score))))?;
         let mut items: Vec<_> = all
             .iter()
-            .map(|(member, score)| item(member, *score))
+            .map(|(member, score)| item(member, *score).to_vec())
             .collect();
         items.sort_unstable();
         self.index.splice(0..0, items)

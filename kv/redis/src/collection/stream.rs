@@ -10,7 +10,7 @@
 //! Names and words stand behind their lengths. The rest of its head is [`Totals`].
 
 use super::Collection;
-use super::codec::{Reader, malformed, put_bytes, put_number};
+use super::codec::{Buffer, Reader, joined, malformed, put_bytes, put_number};
 use super::db::{CommandResult, Db, for_each};
 use crate::Kind;
 use bytes::Bytes;
@@ -34,7 +34,10 @@ pub(crate) fn halves(id: Id) -> [u64; 2] {
 
 pub(crate) fn id_text(id: Id) -> Bytes {
     let [ms, sequence] = halves(id);
-    format!("{ms}-{sequence}").into()
+    let [mut first, mut second] = [itoa::Buffer::new(); 2];
+    [first.format(ms), "-", second.format(sequence)]
+        .concat()
+        .into()
 }
 
 /// What a stream remembers of entries that may be gone.
@@ -89,15 +92,17 @@ impl Reader<'_> {
 }
 
 /// The beginning of items of the index.
-fn path(tag: u8, names: &[&Bytes], id: Option<Id>) -> Vec<u8> {
-    let mut path = vec![tag];
+fn path(tag: u8, names: &[&Bytes], id: Option<Id>) -> Buffer {
+    let mut path = joined(&[&[tag]]);
     names.iter().for_each(|name| put_bytes(&mut path, name));
-    path.extend(id.iter().flat_map(|id| id.to_be_bytes()));
+    if let Some(id) = id {
+        path.extend_from_slice_copy(&id.to_be_bytes());
+    }
     path
 }
 
 /// That of the pending entries of a group, or of one of its consumers.
-fn pending_path(group: &Bytes, consumer: Option<&Bytes>, id: Option<Id>) -> Vec<u8> {
+fn pending_path(group: &Bytes, consumer: Option<&Bytes>, id: Option<Id>) -> Buffer {
     match consumer {
         Some(consumer) => path(b'o', &[group, consumer], id),
         None => path(b'p', &[group], id),
@@ -153,13 +158,11 @@ impl<'a> Stream<'a> {
         Ok(Stream { stored, totals })
     }
 
-    pub(crate) fn save(mut self) -> CommandResult<()> {
-        let mut rest = [self.totals.last, self.totals.deleted]
-            .map(Id::to_be_bytes)
-            .concat();
+    pub(crate) fn save(self) -> CommandResult<()> {
+        let Totals { last, deleted, .. } = self.totals;
+        let mut rest = joined(&[&last.to_be_bytes(), &deleted.to_be_bytes()]);
         put_number(&mut rest, self.totals.added);
-        self.stored.rest = rest.into();
-        self.stored.save()
+        self.stored.store(&rest)
     }
 
     pub(crate) fn save_as(self, event: &'static str) -> CommandResult<()> {
@@ -212,7 +215,7 @@ impl<'a> Stream<'a> {
 
     /// Appends an entry whose id is above all others.
     pub(crate) fn append(&mut self, id: Id, words: &[Bytes]) -> CommandResult<()> {
-        let mut item = id.to_be_bytes().to_vec();
+        let mut item = joined(&[&id.to_be_bytes()]);
         words.iter().for_each(|word| put_bytes(&mut item, word));
         self.stored.entries = None;
         self.stored.main.insert(self.len(), &item)
@@ -246,7 +249,7 @@ impl<'a> Stream<'a> {
 
     /// Replaces all items with a path by one, or by none.
     fn replace(&mut self, path: &[u8], value: Option<&[u8]>) -> CommandResult<()> {
-        let item = value.map(|value| [path, value].concat());
+        let item = value.map(|value| joined(&[path, value]));
         self.stored.index.splice(self.span(path, path)?, item)
     }
 
@@ -265,7 +268,7 @@ impl<'a> Stream<'a> {
         let (Some(first), Some(last)) = (ids.first(), ids.last()) else {
             return Ok(());
         };
-        let [first, last] = [first, last].map(|id| [path, &id.to_be_bytes()].concat());
+        let [first, last] = [first, last].map(|id| joined(&[path, &id.to_be_bytes()]));
         let span = self.span(&first, &last)?;
         if ids.len() > 1 && span.end - span.start > DENSE * ids.len() as u64 {
             let halves = ids.chunks(ids.len().div_ceil(2));
@@ -309,7 +312,7 @@ impl<'a> Stream<'a> {
     }
 
     pub(crate) fn put_group(&mut self, group: &Group) -> CommandResult<()> {
-        let mut value = group.last.to_be_bytes().to_vec();
+        let mut value = joined(&[&group.last.to_be_bytes()]);
         put_number(
             &mut value,
             group.read.map_or(0, |read| read.wrapping_add(1)),
@@ -360,7 +363,7 @@ impl<'a> Stream<'a> {
         consumer: &Bytes,
         of: Presence,
     ) -> CommandResult<()> {
-        let mut value = Vec::new();
+        let mut value = Buffer::new();
         put_number(&mut value, of.seen_ms);
         put_number(
             &mut value,
@@ -375,7 +378,7 @@ impl<'a> Stream<'a> {
         consumer: &Bytes,
         seen_ms: u64,
     ) -> CommandResult<()> {
-        let mut value = Vec::new();
+        let mut value = Buffer::new();
         put_number(&mut value, seen_ms);
         self.replace(&path(b'c', &[group, consumer], None), Some(&value))
     }
@@ -446,6 +449,7 @@ impl<'a> Stream<'a> {
         self.stored
             .index
             .each(self.span(&first, &last)?, reverse, &mut |item| {
+                let item = item.bytes_from(0);
                 let mut reader = Reader(&item);
                 reader.take((first.len() - size_of::<Id>()) as u64)?;
                 let id = reader.id()?;
@@ -475,10 +479,10 @@ impl<'a> Stream<'a> {
     /// Adds a pending entry, or takes it from the consumer that has it.
     pub(crate) fn put_pending(&mut self, group: &Bytes, pending: &Pending) -> CommandResult<()> {
         self.acknowledge(group, pending.id)?;
-        let mut value = Vec::new();
+        let mut value = Buffer::new();
         put_number(&mut value, pending.delivered_ms);
         put_number(&mut value, pending.deliveries);
-        value.extend_from_slice(&pending.consumer);
+        value.extend_from_slice_copy(&pending.consumer);
         let path = |consumer| pending_path(group, consumer, Some(pending.id));
         self.replace(&path(None), Some(&value))?;
         self.replace(&path(Some(&pending.consumer)), Some(&[]))

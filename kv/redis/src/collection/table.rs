@@ -4,10 +4,11 @@
 //! in the order of insertion, any other in that of the hashes, whose first bits are the cursors of
 //! a scan.
 
-use super::codec::{Reader, put_bytes};
+use super::codec::{Buffer, Reader, put_bytes};
 use super::db::CommandResult;
-use super::tree::{HASH, Tree};
-use bytes::Bytes;
+use super::tree::{HASH, Item, Tree};
+use bytes::{Buf, Bytes};
+use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Bits of a cursor. It fits a signed integer of 32 bits, and the 14 digits that Lua prints.
@@ -18,18 +19,25 @@ pub(crate) const HASH_BITS: u32 = 8 * HASH as u32;
 /// A name and its value.
 pub(crate) type Pair = (Bytes, Bytes);
 
-fn item(name: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut item = Vec::with_capacity(HASH + 4 + name.len() + value.len());
-    item.extend_from_slice(&xxh3_64(name).to_be_bytes()[..HASH]);
+fn item(name: &[u8], value: &[u8]) -> Buffer {
+    let mut item = Buffer::new();
+    item.extend_from_slice_copy(&xxh3_64(name).to_be_bytes()[..HASH]);
     put_bytes(&mut item, name);
-    item.extend_from_slice(value);
+    item.extend_from_slice_copy(value);
     item
 }
 
-pub(crate) fn pair(item: Bytes) -> CommandResult<Pair> {
-    let mut reader = Reader(&item);
+/// Where the name is in an item.
+fn name_in(item: &[u8]) -> CommandResult<Range<usize>> {
+    let mut reader = Reader(item);
     reader.array::<HASH>()?;
-    Ok((item.slice_ref(reader.bytes()?), item.slice_ref(reader.0)))
+    let len = reader.bytes()?.len();
+    let end = item.len() - reader.0.len();
+    Ok(end - len..end)
+}
+
+pub(crate) fn pair(item: Item<'_>) -> CommandResult<Pair> {
+    name_in(&item).map(|name| item.split(name.start, name.end))
 }
 
 /// Where a name is, or belongs.
@@ -42,22 +50,22 @@ impl Tree<'_> {
     pub(crate) fn slot(&self, name: &[u8]) -> CommandResult<Slot> {
         self.spend(4 * name.len())?;
         let named = item(name, &[]);
-        let found = |(at, item): (u64, Bytes)| Slot {
-            at,
-            value: Some(item.slice(named.len()..)),
-        };
-        let vacant = |at| Slot { at, value: None };
+        let slot = |at, value| Ok(Slot { at, value });
         if self.is_small() {
-            return Ok(self.search_root(&named)?.map_or(vacant(self.len()), found));
+            return match self.search_root(&named)? {
+                Some((at, item)) => slot(at, Some(item.bytes_from(named.len()))),
+                None => slot(self.len(), None),
+            };
         }
         let mut at = self.rank(&named[..HASH])?;
-        while let Some(item) = self.get_if(at, &named[..HASH])? {
+        while let Some(mut item) = self.get_if(at, &named[..HASH])? {
             if item.starts_with(&named) {
-                return Ok(found((at, item)));
+                item.advance(named.len());
+                return slot(at, Some(item));
             }
             at += 1;
         }
-        Ok(vacant(at))
+        slot(at, None)
     }
 
     pub(crate) fn value(&self, name: &[u8]) -> CommandResult<Option<Bytes>> {
@@ -68,7 +76,7 @@ impl Tree<'_> {
     pub(crate) fn fill(&mut self, slot: Slot, name: &[u8], value: &[u8]) -> CommandResult<bool> {
         if slot.value.as_deref() != Some(value) {
             let old = slot.at..slot.at + u64::from(slot.value.is_some());
-            self.splice(old, [item(name, value)])?;
+            self.splice(old, [&item(name, value)])?;
         }
         Ok(slot.value.is_none())
     }
@@ -98,15 +106,11 @@ impl Tree<'_> {
     }
 
     pub(crate) fn pairs(&self) -> CommandResult<Vec<Pair>> {
-        self.items(0..self.len(), false)?
-            .into_iter()
-            .map(pair)
-            .collect()
+        self.map(0..self.len(), false, pair)
     }
 
     pub(crate) fn names(&self) -> CommandResult<Vec<Bytes>> {
-        let items = self.items(0..self.len(), false)?.into_iter();
-        items.map(|item| Ok(pair(item)?.0)).collect()
+        self.map(0..self.len(), false, |item| Ok(pair(item)?.0))
     }
 
     /// About `count` pairs from a cursor on, and the next cursor: 0 after the last. A cursor has so

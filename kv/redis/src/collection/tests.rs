@@ -290,6 +290,74 @@ fn heads_and_operations_keep_their_bytes() {
     );
 }
 
+/// A hash of the replies, the work, the heads and the last pages of some thousand commands.
+fn fingerprint(lines: &str) -> u64 {
+    let (db, mut rng, mut all) = (&mut Memory::default(), Rng::new(4), 0);
+    let mut add = |bytes: &[u8]| all = xxhash_rust::xxh3::xxh3_64_with_seed(bytes, all);
+    let lines = Vec::from_iter(lines.split(';'));
+    for _ in 0..3000 {
+        let tail = "x".repeat(rng.pick(&[0, 0, 40, 200, 300]));
+        let line = (rng.pick(&lines).replace('#', &rng.below(500).to_string())).replace('%', &tail);
+        add(&world::codec::encode(&run(db, &line)));
+        add(&db.work.to_be_bytes());
+        add(&head(db));
+    }
+    for number in 0..10_000 {
+        let Ok(page) = db.page(&KEY, number);
+        add(&page.unwrap_or_default());
+    }
+    all
+}
+
+/// The work decides which writes of an entry are refused, so members of all builds must agree.
+#[test]
+fn commands_keep_their_pages_and_their_work() {
+    let all = [
+        "hset k # % %# v;hset k # v;hdel k %#;hget k #;hrandfield k",
+        "zadd k # %#;zadd k 1 %# # #;zrem k %#;zrank k %#;zrange k # +inf byscore limit 0 3;\
+         zpopmax k",
+        "lpush k #% # %;rpush k #% %#;rpop k 2;lrange k -# -#;linsert k after # %;lrem k -1 #",
+        "xadd k * f #%;xadd k maxlen ~ 900 * f %;xdel k 0-#;xrevrange k 0-# - count 2",
+    ];
+    let released = [
+        0x40ae4b7de1e5ed36,
+        0x6b61a916385c9fb3,
+        0xfe685f8a2582f716,
+        0xde126fe153ce91cb,
+    ];
+    assert_eq!(all.map(fingerprint), released);
+}
+
+#[test]
+fn a_new_value_of_the_same_length_copies_only_its_leaf() {
+    let (db, fields) = (&mut Memory::default(), (0..10_000).map(|n| n.to_string()));
+    with(db, Kind::Hash, |hash| {
+        hash.main.set_all(fields.map(|field| (field, "old")))
+    });
+    with(db, Kind::Hash, |hash| {
+        // The pages are held, so no copy can have the address of one.
+        let pages = |tree: &Tree<'_>| {
+            let mut all = Vec::new();
+            tree.each_page(&mut |_, page| {
+                all.push(page);
+                Ok(())
+            })
+            .map(|()| all)
+        };
+        let (before, root) = (pages(&hash.main)?, hash.main.parts().2.as_ptr());
+        hash.main.set(b"77", b"new")?;
+        let both = before.iter().zip(pages(&hash.main)?);
+        assert_eq!(
+            both.filter(|(old, new)| old.as_ptr() != new.as_ptr())
+                .count(),
+            1
+        );
+        let (height, _, same) = hash.main.parts();
+        assert_eq!((height, same.as_ptr()), (2, root));
+        Ok(())
+    });
+}
+
 #[test]
 fn a_payload_and_its_commands_give_the_same_collection() {
     for lines in SAMPLES {

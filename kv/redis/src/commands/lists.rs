@@ -10,6 +10,7 @@ use super::base::row::{Command, command};
 use super::base::signature::Wait;
 use crate::Kind::List;
 use crate::collection::Collection;
+use crate::collection::tree::Item;
 use crate::limits::{positions, window};
 use crate::{Reply, database};
 use bytes::Bytes;
@@ -218,9 +219,9 @@ fn set(cx: &Cx) -> CommandResult<Reply> {
 
 fn range(cx: &Cx) -> CommandResult<Reply> {
     let (start, end, list) = (integer(&cx.args[1])?, integer(&cx.args[2])?, cx.open(List)?);
-    list.main
-        .items(positions(start, end, list.len()), false)
-        .map(bulks)
+    let shown = |item: Item<'_>| Ok(Reply::Bulk(item.bytes_from(0)));
+    let range = positions(start, end, list.len());
+    list.main.map(range, false, shown).map(Reply::Array)
 }
 
 fn trim(cx: &Cx) -> CommandResult<Reply> {
@@ -260,7 +261,7 @@ fn search(
         } else {
             rest.next_back()
         };
-        found.extend(at.filter(|_| item == element));
+        found.extend(at.filter(|_| *item == **element));
         Ok(count == 0 || (found.len() as u64) < count)
     })?;
     Ok(found)

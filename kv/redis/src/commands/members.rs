@@ -7,6 +7,7 @@ use super::base::operation::Level;
 use crate::collection::Collection;
 use crate::collection::sorted::score_in;
 use crate::collection::table::{CURSOR_BITS, HASH_BITS, Pair, pair};
+use crate::collection::tree::Item;
 use crate::level::{FURTHER_OPTIONS, SHORT_CURSORS};
 use crate::{Kind, Reply, double, number};
 use std::collections::BTreeSet;
@@ -129,7 +130,7 @@ pub(super) fn draw_distinct(
             .filter(|at| !drawn.contains(at))
             .unwrap_or(last);
         drawn.insert(at);
-        pair(from.main.get(at)?)
+        pair(Item::from(&from.main.get(at)?))
     };
     (from.len() - count..from.len()).map(draw).collect()
 }
@@ -162,7 +163,7 @@ pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> CommandResult<R
     let drawn = if count < 0 && from.len() > 0 {
         cx.db.spend(count.unsigned_abs().saturating_mul(1024))?;
         (count..0)
-            .map(|_| pair(from.main.get(cx.draw(from.len()))?))
+            .map(|_| pair(Item::from(&from.main.get(cx.draw(from.len()))?)))
             .collect::<CommandResult<_>>()?
     } else {
         draw_distinct(cx, &from, count.unsigned_abs())?

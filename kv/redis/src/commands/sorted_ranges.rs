@@ -7,6 +7,7 @@ use super::base::row::{Command, command};
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
 use crate::collection::sorted::{Scored, scored};
+use crate::collection::tree::Item;
 use crate::limits::{positions, window};
 use crate::{Reply, double};
 use bytes::Bytes;
@@ -98,7 +99,7 @@ impl Cut<'_> {
                 let (name, mut left) = ([name, &[0][..behind.into()]].concat(), 0..set.len());
                 while !left.is_empty() {
                     let middle = left.start.midpoint(left.end);
-                    match scored(set.index.get(middle)?)?.0 < name {
+                    match scored(Item::from(&set.index.get(middle)?))?.0 < name {
                         true => left.start = middle + 1,
                         false => left.end = middle,
                     }

@@ -17,6 +17,7 @@ use crate::level::FURTHER_OPTIONS;
 use crate::limits::window;
 use crate::{Reply, database};
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -82,6 +83,9 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"]).returns_a_number().executed(Level(3), |cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
 ];
 
+/// The members that a command names, with their scores.
+type Members<'a> = SmallVec<(&'a Bytes, f64), 2>;
+
 /// The options of `ZADD`.
 #[derive(Default)]
 pub(super) struct Adding {
@@ -125,7 +129,7 @@ impl Adding {
         })
     }
 
-    pub(super) fn apply(&self, cx: &Cx, members: Vec<(&Bytes, f64)>) -> CommandResult<Reply> {
+    pub(super) fn apply(&self, cx: &Cx, members: Members<'_>) -> CommandResult<Reply> {
         let (mut set, mut added, mut changed) = (cx.open(SortedSet)?, 0u64, 0);
         let mut last = None;
         let mut update = |old: Option<f64>, given| {
@@ -137,7 +141,7 @@ impl Adding {
             Ok(new)
         };
         match set.is_rebuilt_for(members.len() as u64) {
-            true => set = set.with_scores(members, update)?,
+            true => set = set.with_scores(members.into_vec(), update)?,
             false => for_each(members, |(member, given)| {
                 let slot = set.main.slot(member)?;
                 update(slot.score()?, given)?.map_or(Ok(()), |new| set.set_score(slot, member, new))

@@ -3,18 +3,21 @@
 //! A walk goes on past a page that a coordinator lacks, and fails at its end. So one run finds many
 //! such pages, and the number of runs grows with the logarithm of the range.
 
-use super::{ITEM_WORK, Tree};
+use super::{ITEM_WORK, Item, Tree};
 use crate::Reply;
 use crate::collection::db::{CommandResult, for_each};
-use crate::collection::node::cells;
+use crate::collection::node::{Cell, Place, cells};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// A walk that may end anywhere looks so many items ahead for each that it has visited.
 const AHEAD: u64 = 3;
+/// Most items for which memory is reserved before their work is counted.
+const RESERVED: u64 = 1024;
 
 /// Takes an item, and says whether it wants the next.
-type Visit<'v> = &'v mut dyn FnMut(Bytes) -> CommandResult<bool>;
+type Visit<'v> = &'v mut dyn FnMut(Item<'_>) -> CommandResult<bool>;
 
 struct Walk<'v> {
     reverse: bool,
@@ -27,12 +30,26 @@ struct Walk<'v> {
 impl Tree<'_> {
     /// The items in a range, from its end if `reverse`.
     pub(crate) fn items(&self, range: Range<u64>, reverse: bool) -> CommandResult<Vec<Bytes>> {
-        let mut items = Vec::new();
+        self.map(range, reverse, |item| Ok(item.bytes_from(0)))
+    }
+
+    /// The same, each as what `convert` makes of it. An error of that comes after all are read.
+    pub(crate) fn map<T>(
+        &self,
+        range: Range<u64>,
+        reverse: bool,
+        convert: impl Fn(Item<'_>) -> CommandResult<T>,
+    ) -> CommandResult<Vec<T>> {
+        let reserved = range.end.saturating_sub(range.start).min(RESERVED);
+        let (mut all, mut failure) = (Vec::with_capacity(reserved as usize), None);
         self.walk(range, reverse, self.len, &mut |item| {
-            items.push(item);
+            match convert(item) {
+                Ok(one) => all.push(one),
+                Err(error) => _ = failure.get_or_insert(error),
+            }
             Ok(true)
         })?;
-        Ok(items)
+        failure.map_or(Ok(all), Err)
     }
 
     /// Visits the items in a range, from its end if `reverse`. Before an error some may be skipped.
@@ -84,7 +101,7 @@ impl Tree<'_> {
             has_failed: false,
         };
         if !range.is_empty() {
-            walk.through(self, &self.root()?, self.height, range)?;
+            walk.through(self, self.root()?, self.height, range)?;
         }
         (!walk.has_failed).then_some(()).ok_or(Reply::Null)
     }
@@ -99,32 +116,46 @@ impl Walk<'_> {
         height: u64,
         range: Range<u64>,
     ) -> CommandResult<bool> {
-        let (mut within, mut start) = (Vec::new(), 0);
-        for cell in cells(node) {
-            let end = start + cell.items(height);
-            if start >= range.end {
-                break;
-            } else if end > range.start {
-                within.push((
-                    cell,
-                    range.start.saturating_sub(start)..range.end.min(end) - start,
-                ));
-            }
-            start = end;
+        let first = tree.seek(node, height, range.start);
+        if height == tree.height {
+            tree.path.root.set(first);
+        } else if height > 0 {
+            // The path's leaf stays that of the last search, because it decides the counted work.
+            tree.path.note(Some(node.clone()), height, first);
         }
-        if self.reverse {
-            within.reverse();
+        let cells = first.cells(node, height);
+        if !self.reverse {
+            return self.pass(tree, node, height, &range, cells);
         }
-        for (cell, range) in within {
+        let within = cells.take_while(|(place, _)| place.items < range.end);
+        let within = SmallVec::<_, 2>::from_iter(within);
+        self.pass(tree, node, height, &range, within.iter().rev().copied())
+    }
+
+    /// Visits what some cells of a node have of its range. Returns whether it goes on.
+    fn pass<'n>(
+        &mut self,
+        tree: &Tree<'_>,
+        node: &'n Bytes,
+        height: u64,
+        range: &Range<u64>,
+        cells: impl Iterator<Item = (Place, Cell<'n>)>,
+    ) -> CommandResult<bool> {
+        for (Place { items: start, .. }, cell) in cells {
             let goes_on = match height {
+                _ if start >= range.end => break,
                 0 => match tree.item(node, cell).and_then(&mut self.visit) {
                     Ok(wants_next) => wants_next && self.count(),
                     Err(error) => self.skip(tree, error, 1)?,
                 },
-                _ => match tree.pages.read(cell.page) {
-                    Ok(child) => self.through(tree, &child, height - 1, range)?,
-                    Err(error) => self.skip(tree, error, range.end - range.start)?,
-                },
+                _ if start + cell.count <= range.start => true,
+                _ => {
+                    let own = range.start.saturating_sub(start)..cell.count.min(range.end - start);
+                    match tree.pages.read(cell.page) {
+                        Ok(child) => self.through(tree, &child, height - 1, own)?,
+                        Err(error) => self.skip(tree, error, own.end - own.start)?,
+                    }
+                }
             };
             if !goes_on {
                 return Ok(false);
