@@ -47,15 +47,27 @@ pub fn general(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         return number.to_string().to_lowercase();
     }
-    if number.fract() == 0.0 && (1.0..1e14).contains(&number.abs()) && digits >= 14 {
+    let whole = 1.0..10u64.pow(digits.min(18) as u32) as f64;
+    if number.fract() == 0.0 && whole.contains(&number.abs()) {
         return (number as i64).to_string();
     }
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific.split_once('e').expect("it has an exponent");
     let exponent: i32 = exponent.parse().expect("a number");
-    match (-4..digits as i32).contains(&exponent) {
-        true => fixed(number, (digits as i32 - 1 - exponent) as usize),
-        false => format!("{}e{exponent:+03}", trimmed(mantissa)),
+    let mantissa = trimmed(mantissa);
+    if !(-4..digits as i32).contains(&exponent) {
+        return format!("{mantissa}e{exponent:+03}");
+    }
+    // The digits are the same without an exponent. Moving the point is cheaper than finding them.
+    let (first, rest) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let (sign, first) = first.split_at(first.len() - 1);
+    let zeros = |count| "0".repeat(count);
+    match usize::try_from(exponent) {
+        Ok(point) if point < rest.len() => {
+            [sign, first, &rest[..point], ".", &rest[point..]].concat()
+        }
+        Ok(point) => [sign, first, rest, &zeros(point - rest.len())].concat(),
+        Err(_) => [sign, "0.", &zeros((-1 - exponent) as usize), first, rest].concat(),
     }
 }
 
@@ -102,6 +114,9 @@ mod tests {
             ("0.1", "0.10000000000000001"),
             ("-3.0", "-3"),
             ("0", "0"),
+            ("-0", "-0"),
+            ("-120.5", "-120.5"),
+            ("-0.00048828125", "-0.00048828125"),
             ("1e16", "10000000000000000"),
             ("1e17", "1e+17"),
             ("1e-5", "1.0000000000000001e-05"),
