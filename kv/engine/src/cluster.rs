@@ -145,6 +145,8 @@ pub struct Cluster {
     /// wait. Published messages are added to them if they are still unsent when their commit has to
     /// be acknowledged.
     in_doubt: Option<Arc<InDoubtWrites>>,
+    /// A computation fails with [`Failure::TooHeavy`] instead of becoming a heavy one.
+    has_light_limits: bool,
 }
 
 /// The state that all clones of a [`Cluster`] share.
@@ -223,6 +225,7 @@ impl Cluster {
             priority: None,
             pops: None,
             in_doubt: None,
+            has_light_limits: false,
         }
     }
 
@@ -252,6 +255,15 @@ impl Cluster {
     pub(crate) fn with_pops(&self, pops: Option<pops::ComputedPops>) -> Cluster {
         Cluster {
             pops,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone whose transactions fail with [`Failure::TooHeavy`] if they need more work or
+    /// more fetched bytes than a light computation has.
+    pub(crate) fn with_light_limits(&self) -> Cluster {
+        Cluster {
+            has_light_limits: true,
             ..self.clone()
         }
     }

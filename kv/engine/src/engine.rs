@@ -14,7 +14,7 @@
 //! - `writes` executes writes. `shape` classifies them for routing, `admission` delays them under
 //!   overload, and `in_doubt` has the earlier ones whose outcome is unknown.
 //! - `mixed` executes a pipeline's reads and writes together: in one entry, or if they keep
-//!   changing their group, in a transaction that `spread` shares among pipelines.
+//!   changing their group, in a transaction or in rounds that `spread` shares among pipelines.
 //! - `parts` splits a command on many keys by shard. `scans` scans and flushes whole shards.
 //! - `calls` makes any call to the [`Cluster`] within the command's time.
 //! - `port` hides the differences between the two Redis ports and the Rust client.
@@ -56,6 +56,8 @@ use crate::shared::{Entries, Queries};
 use crate::timeouts::CommandTime;
 use kv_wire::Outcome;
 use spread::SpreadPipelines;
+use spread::lockstep::Lockstep;
+use spread::single::SingleWrites;
 use std::sync::{Arc, OnceLock};
 
 /// Executes commands on keys. All connections of a server share one engine, which lets their
@@ -73,6 +75,10 @@ pub struct Engine {
     jobs: Jobs,
     /// The pipelines over several groups that wait for their next shared transaction.
     spread: Arc<SpreadPipelines>,
+    /// The pipelines over several groups whose runs wait for their next round.
+    lockstep: Lockstep,
+    /// The single writes across groups that wait for their next shared transaction.
+    singles: SingleWrites,
     /// The number of shards, once the controllers have reported it. It never changes.
     shards: OnceLock<u32>,
 }
@@ -133,9 +139,12 @@ impl Engine {
     pub fn new(cluster: Cluster, own_group: Option<Arc<dyn OwnGroup>>) -> Arc<Engine> {
         let entries = Entries::new(own_group.clone(), cluster.clone());
         let queries = Queries::new(own_group.clone(), &cluster);
+        let spread = SpreadPipelines::new(cluster.clone());
         Arc::new(Engine {
             jobs: Jobs::new(cluster.clone(), entries.clone(), queries.clone()),
-            spread: SpreadPipelines::new(cluster.clone()),
+            lockstep: Lockstep::new(entries.clone(), cluster.timeout()),
+            singles: SingleWrites::new(spread.clone()),
+            spread,
             cluster,
             own_group,
             entries,

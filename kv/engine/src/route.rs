@@ -19,6 +19,8 @@ use kv_wire::step::Obstacle;
 pub enum Route {
     /// In the log entry that the writes of all connections to one group share (group commit).
     Shared,
+    /// In the transaction that the writes of all connections across the same groups share.
+    SharedAttempt,
     /// In a request of its own.
     Alone,
     /// In a request of its own, which is sent once it is first in the lock queue of its keys.
@@ -144,7 +146,7 @@ pub enum RetryReason {
     Locked(ShardId),
     /// A lock in the group of this shard has lasted long, or that group does not answer.
     Blocked(ShardId),
-    /// Another job of the same server is making an attempt on the same keys.
+    /// Other work of the same server is making an attempt on the same keys.
     Met,
     /// One of the work's shards is served by another group.
     Split,
@@ -183,6 +185,7 @@ pub fn route(work: WorkShape, view: SenderView) -> Route {
     let suits_leader = work.kind == Kind::Script
         && work.span != Span::Groups
         && !(work.is_large || view.is_contended);
+    let may_share_attempt = view.may_share && !(view.is_contended || work.only_reads);
     match (work.kind, work.span) {
         // The first arm that matches wins. Jobs come first, then reads, then writes.
         _ if suits_leader => Route::Leader,
@@ -195,6 +198,7 @@ pub fn route(work: WorkShape, view: SenderView) -> Route {
         _ if work.is_read() => coordinated_read(work, view),
         _ if work.only_reads && may_read_unlocked => Route::Unlocked,
         _ if work.is_large => Route::Staged,
+        (Kind::Write | Kind::Delete, Span::Groups) if may_share_attempt => Route::SharedAttempt,
         (Kind::Program, _) | (_, Span::Groups) => Route::Job,
         _ if view.is_contended => Route::Job,
         (Kind::Write | Kind::Delete, _) if view.may_share => Route::Shared,
@@ -226,7 +230,7 @@ fn batch_route(view: SenderView) -> Route {
 pub fn next(tried: Route, reason: RetryReason, work: WorkShape, view: SenderView) -> Option<Route> {
     use Route::{
         Alone, Attempt, BatchLeader, Blocked, Heavy, InTurn, Job, Leader, LocalBatch, Parts,
-        Shared, Staged, Unlocked,
+        Shared, SharedAttempt, Staged, Unlocked,
     };
     let is_divisible = matches!(work.kind, Kind::Delete | Kind::DivisibleRead) && view.has_sessions;
     Some(match (tried, reason) {
@@ -248,7 +252,7 @@ pub fn next(tried: Route, reason: RetryReason, work: WorkShape, view: SenderView
         (Unlocked, _) if work.is_job() => Attempt,
         // Within one group, a single log entry is cheaper than locks.
         (Unlocked, _) if work.span != Span::Groups && work.kind != Kind::Program => Alone,
-        (Unlocked, _) => Job,
+        (Unlocked | SharedAttempt, _) => Job,
         (Shared | Leader, RetryReason::Unreached) => tried,
         // Without a session, the write goes alone, and waits in the leader's lock queue.
         (Shared, RetryReason::Locked(_)) if view.has_sessions => Job,

@@ -316,6 +316,8 @@ pub const EXPECTED: &[&str] = &[
     "write: refused, a disk is nearly full",
     "write: several connections share an entry",
     "write: several pipelines share a transaction",
+    "write: several writes across groups share a transaction",
+    "write: the runs of several pipelines share a round",
 ];
 
 /// Those that only supervised plans reach. No fault is aimed at them.

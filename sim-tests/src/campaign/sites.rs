@@ -15,5 +15,8 @@ pub const ALL: &[(&str, u64)] = &[
     ("connection: a command stays out of its burst", 500),
     ("txn: a lock counts as old", 200),
     ("txn: an open one counts as old", 60),
+    ("write: a short pipeline counts as spread", 800),
+    ("write: it waits for others to share a transaction", 800),
+    ("write: its pipeline counts as one of a crowd", 800),
     (TIMEOUT, 80),
 ];

@@ -38,6 +38,7 @@ mod sentinel;
 mod sharing;
 mod snapshots;
 mod spares;
+mod spread;
 mod time_of_day;
 mod tracking;
 mod upgrades;

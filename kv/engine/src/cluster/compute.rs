@@ -226,6 +226,9 @@ impl Cluster {
             // first starts over as a heavy one, which needs a permit.
             let expected = fetched + workspace.missing_bytes();
             if !is_heavy && (workspace.work == 0 || expected > Threshold::HeavyBytes.get()) {
+                if self.has_light_limits {
+                    return Err(Failure::TooHeavy);
+                }
                 world::mark!("txn: its computation is heavy");
                 (clean.is_heavy, clean.work) = (true, clean.capacity.work());
                 continue;

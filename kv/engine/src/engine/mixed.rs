@@ -2,17 +2,18 @@
 //! kind and group by group would cost more round trips.
 //!
 //! A *run* is the consecutive commands of one group. A run with both reads and writes goes into its
-//! group's shared entry. Many runs go into a [shared transaction](super::spread). Runs never go
-//! side by side: of `SET a; SET b`, another client could see `b`, and then no `a`.
+//! group's shared entry. Many runs go into a [shared transaction](super::spread), or in a crowd
+//! into [rounds](super::spread::lockstep). The runs of one pipeline never go side by side: of
+//! `SET a; SET b`, another client could see `b`, and then no `a`.
 
 use super::burst::RunSize;
 use super::port::Port;
 use super::sent::{failures, which_read};
 use super::shape::shows_version;
 use super::spread::load::LoadShare;
+use super::spread::lockstep::Run;
 use super::{Context, Work};
 use crate::failure::Failure;
-use crate::in_doubt::InDoubtWrite;
 use crate::route::{Kind, RetryReason, Span};
 use crate::shared::{Recipient, ShardAddress};
 use crate::timeouts::{StepDeadline, WaitTarget};
@@ -23,6 +24,8 @@ use kv_wire::api::{Op, Outcome};
 use kv_wire::slot;
 use kv_wire::step::{AtomicWrite, Share, WriteResult, lone_read};
 use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::ops::Range;
 
 /// The requests, one after the other, of a read or a write whose keys are in several groups, and at
 /// most those of consecutive reads.
@@ -31,8 +34,22 @@ const REQUESTS_ACROSS: usize = 2;
 /// The first commands of a pipeline, which [`Context::plan_mixed`] has found to go together.
 pub struct Mixed {
     commands: Vec<AtomicWrite>,
-    /// The group whose entry takes them. `None`: a transaction does.
-    address: Option<ShardAddress>,
+    way: Way,
+}
+
+/// How [`Mixed`] commands are executed.
+enum Way {
+    /// In the shared entries of their groups, one run after the other. There is at least one.
+    Entries(Vec<PlannedRun>),
+    /// In a shared transaction, with this deadline.
+    Transaction(StepDeadline),
+}
+
+/// One run of [`Mixed`] commands.
+struct PlannedRun {
+    /// The indexes of its commands.
+    commands: Range<usize>,
+    address: ShardAddress,
     step_deadline: StepDeadline,
 }
 
@@ -92,7 +109,7 @@ impl Context<'_> {
     }
 
     /// Finds the first of consecutive commands that gain by going together. A read is given as its
-    /// one operation. Without `may_transact`, only an entry is considered. The caller keeps `share`
+    /// one operation. Without `may_transact`, only entries are considered. The caller keeps `share`
     /// until all its commands have ended.
     ///
     /// `None`: the first command has to take its usual route, as do those on hot keys.
@@ -121,19 +138,18 @@ impl Context<'_> {
             })
         };
         let mut located: Vec<Located<'c>> = commands.map_while(locate).collect();
-        let in_transaction = may_transact.then(|| self.for_transaction(&located, shards, share));
-        let (count, address, step_deadline) = match in_transaction.flatten() {
-            Some((count, step_deadline)) => (count, None, step_deadline),
+        // `perhaps!` injects a fault in the simulation, and is false in production.
+        let feigns_crowd = world::perhaps!("write: its pipeline counts as one of a crowd");
+        let in_transaction =
+            (may_transact && !feigns_crowd).then(|| self.for_transaction(&located, shards, share));
+        let (count, way) = match in_transaction.flatten() {
+            Some((count, step_deadline)) => (count, Way::Transaction(step_deadline)),
             None => {
-                let shard = located.first()?.shard;
-                let (to, step_deadline) = self.shared_with(shard, false)?;
-                // A DEL that exceeds a limit is retried shard by shard, so nothing may follow it.
-                let is_along =
-                    |command: &&Located<'c>| command.to == Some(to) && command.kind != Kind::Delete;
-                let run = &located[..located.iter().take_while(is_along).count()];
-                let has = |kind: Kind| run.iter().any(|command| command.kind == kind);
-                (has(Kind::Read) && has(Kind::Write)).then_some(())?;
-                (run.len(), Some(ShardAddress { to, shard }), step_deadline)
+                let commit_time = self.engine.cluster.least_commit_time();
+                let is_crowded = self.engine.spread.load.is_crowded(share, commit_time);
+                let runs = self.for_entries(&located, is_crowded || feigns_crowd);
+                let count = runs.last()?.commands.end;
+                (count, Way::Entries(runs))
             }
         };
         let owned = located
@@ -141,9 +157,46 @@ impl Context<'_> {
             .map(|command| AtomicWrite(command.ops.into_owned()));
         Some(Mixed {
             commands: owned.collect(),
-            address,
-            step_deadline,
+            way,
         })
+    }
+
+    /// The first runs, as far as they gain by going together. Outside a crowd, that is at most one.
+    fn for_entries(self, commands: &[Located<'_>], is_crowded: bool) -> Vec<PlannedRun> {
+        let has = |run: &[Located<'_>], kind: Kind| run.iter().any(|command| command.kind == kind);
+        // A DEL that exceeds a limit is retried shard by shard, so nothing may follow it.
+        let is_along = |command: &&Located<'_>| command.kind != Kind::Delete;
+        let commands = &commands[..commands.iter().take_while(is_along).count()];
+        let (mut runs, mut until_last_write, mut start) = (Vec::new(), 0, 0);
+        for run in commands.chunk_by(|a, b| a.to == b.to) {
+            let (shard, has_write) = (run[0].shard, has(run, Kind::Write));
+            // Consecutive reads of several groups become a snapshot, which takes fewer requests.
+            if !has_write && until_last_write < runs.len() {
+                break;
+            }
+            let (to, step_deadline) = match self.shared_with(shard, false) {
+                Some((to, step_deadline)) if run[0].to == Some(to) => (to, step_deadline),
+                _ => break,
+            };
+            runs.push(PlannedRun {
+                commands: start..start + run.len(),
+                address: ShardAddress { to, shard },
+                step_deadline,
+            });
+            start += run.len();
+            if has_write {
+                until_last_write = runs.len();
+            }
+            if !is_crowded {
+                break;
+            }
+        }
+        // A last run of reads needs only a query, and one run of writes shares its entry anyway.
+        runs.truncate(until_last_write);
+        if runs.len() == 1 && !has(&commands[..runs[0].commands.end], Kind::Read) {
+            runs.clear();
+        }
+        runs
     }
 
     /// How many of the first commands go into a shared transaction, and their deadline. `None`:
@@ -169,7 +222,8 @@ impl Context<'_> {
         }
         let gains = self.caller.port == Port::Proxy
             && commands.iter().any(|command| command.kind != Kind::Read)
-            && load.favours_transaction(requests, self.engine.cluster.least_commit_time());
+            && (load.favours_transaction(requests, self.engine.cluster.least_commit_time())
+                || requests > 1 && world::perhaps!("write: a short pipeline counts as spread"));
         let step_deadline = gains
             .then(|| self.step_deadline(WaitTarget::AllGroups))?
             .ok()?;
@@ -177,46 +231,62 @@ impl Context<'_> {
         has_time.then_some((commands.len(), step_deadline))
     }
 
-    async fn mix_in_entry(
-        self,
-        address: ShardAddress,
-        commands: Vec<AtomicWrite>,
-        step_deadline: &StepDeadline,
-    ) -> Result<Progress, Failure> {
-        let (run, deadline) = (
-            Share::Run(commands.into_iter().collect()),
-            step_deadline.until(),
-        );
-        let (written, retry) = self.engine.entries.execute(address, run, deadline).await?;
-        Ok(Progress {
-            results: written.into_iter().map(outcomes_of).collect(),
-            retry_reason: retry.map(|(reason, _)| reason),
-        })
+    async fn mix_in_entries(self, commands: Vec<AtomicWrite>, planned: &[PlannedRun]) -> Progress {
+        let (is_read, mut commands) = (which_read(&commands), commands.into_iter());
+        let mut runs = VecDeque::with_capacity(planned.len());
+        for run in planned {
+            runs.push_back(Run {
+                address: run.address,
+                share: Share::Run(commands.by_ref().take(run.commands.len()).collect()),
+                deadline: run.step_deadline.until(),
+            });
+        }
+        let ended = match self.engine.lockstep.execute(runs).await {
+            Ok(ended) => ended,
+            Err(failure) => return self.fail_all(failure, &is_read, &planned[0].step_deadline),
+        };
+        let mut results = Vec::from_iter(ended.written.into_iter().map(outcomes_of));
+        let next = (planned.iter()).find(|run| run.commands.contains(&results.len()));
+        if let Some((failure, run)) = ended.failure.zip(next) {
+            let is_read = &is_read[run.commands.clone()];
+            results.extend(self.fail_all(failure, is_read, &run.step_deadline).results);
+        }
+        Progress {
+            results,
+            retry_reason: ended.retry_reason,
+        }
     }
 
     async fn mix_in_transaction(
         self,
         commands: Vec<AtomicWrite>,
         step_deadline: &StepDeadline,
-    ) -> Result<Progress, Failure> {
-        world::mark!("write: a pipeline becomes a transaction");
-        let priority = self.engine.cluster.priority_of(&self.caller.time);
-        let ended = self
-            .engine
-            .spread
-            .add(commands, step_deadline.until(), priority);
-        let executed = ended
-            .await
-            .unwrap_or_else(|_| Err(Failure::server_stops()))?;
-        for (shard, channel) in executed.unsent {
-            self.caller
-                .in_doubt
-                .add(InDoubtWrite::Messages(shard, channel));
+    ) -> Progress {
+        let (is_read, deadline) = (which_read(&commands), step_deadline.until());
+        match self.share_transaction(commands, deadline).await {
+            Ok(executed) => Progress {
+                results: executed.outcomes.into_iter().map(Ok).collect(),
+                retry_reason: executed.retry_reason,
+            },
+            Err(failure) => self.fail_all(failure, &is_read, step_deadline),
         }
-        Ok(Progress {
-            results: executed.outcomes.into_iter().map(Ok).collect(),
-            retry_reason: executed.retry_reason,
-        })
+    }
+
+    /// Records the failure of the request that these commands have shared, and gives it to them.
+    fn fail_all(self, failure: Failure, is_read: &[bool], deadline: &StepDeadline) -> Progress {
+        // A run of reads leaves nothing in doubt for which later writes would have to wait.
+        let (failure, each) = if is_read.contains(&false) {
+            let each = failures(&failure, is_read);
+            (failure, each)
+        } else {
+            let failure = failure.of_a_read();
+            (failure.clone(), vec![failure; is_read.len()])
+        };
+        self.note_failed_entry(deadline, &failure);
+        Progress {
+            results: each.into_iter().map(Err).collect(),
+            retry_reason: None,
+        }
     }
 }
 
@@ -231,26 +301,10 @@ impl Work for Mixed {
     type Done = Progress;
 
     async fn execute(self, context: Context<'_>) -> Progress {
-        let Mixed {
-            commands,
-            address,
-            step_deadline,
-        } = self;
-        let is_read = which_read(&commands);
-        let progress = match address {
-            Some(address) => {
-                context
-                    .mix_in_entry(address, commands, &step_deadline)
-                    .await
-            }
-            None => context.mix_in_transaction(commands, &step_deadline).await,
-        };
-        progress.unwrap_or_else(|failure| {
-            context.note_failed_entry(&step_deadline, &failure);
-            Progress {
-                results: failures(&failure, &is_read).into_iter().map(Err).collect(),
-                retry_reason: None,
-            }
-        })
+        let Mixed { commands, way } = self;
+        match way {
+            Way::Entries(runs) => context.mix_in_entries(commands, &runs).await,
+            Way::Transaction(deadline) => context.mix_in_transaction(commands, &deadline).await,
+        }
     }
 }

@@ -9,12 +9,19 @@
 //!
 //! Clients that send their next pipeline at once would then form two crowds, of which each waits
 //! for the other. So after a transaction, the next one briefly waits for its clients to return.
+//!
+//! Single writes across groups share such transactions too (`single.rs`). Where the locks would
+//! cost more than the round trips (`load.rs`), pipelines go run by run instead (`lockstep.rs`).
 
 pub(super) mod load;
+pub(super) mod lockstep;
+pub(super) mod single;
 mod transaction;
 
+use super::Context;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::in_doubt::InDoubtWrite;
 use crate::priority::Priority;
 use crate::route::RetryReason;
 use bytes::Bytes;
@@ -26,9 +33,10 @@ use kv_wire::step::AtomicWrite;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot};
-use world::clock::{Duration, Instant, now, timeout};
+use transaction::Committed;
+use world::clock::{Duration, Instant, now, sleep_until, timeout};
 use world::sync::{lock, spawn};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Most transactions that run at a time, besides those that have become slow. Further pipelines
 /// wait, and share the next.
@@ -38,6 +46,17 @@ const RETURN_DIVISOR: u32 = 4;
 /// A group that does not answer is avoided for at most this long, and then tried again.
 const LONGEST_SILENCE: Duration = Duration::from_secs(60);
 
+/// A hash of the groups that some commands need. No result depends on it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct GroupSet(u64);
+
+impl GroupSet {
+    fn of(groups: &BTreeSet<GroupId>) -> GroupSet {
+        let mix = |hash: u64, group: &GroupId| xxh3_64_with_seed(&group.to_le_bytes(), hash);
+        GroupSet(groups.iter().fold(0, mix))
+    }
+}
+
 /// What a transaction has executed of one pipeline. The other commands have had no effect.
 pub(super) struct Executed {
     /// The outcomes of the first commands.
@@ -45,8 +64,11 @@ pub(super) struct Executed {
     /// Why the next command was left out. [`RetryReason::Unshared`]: the transaction has failed.
     pub(super) retry_reason: Option<RetryReason>,
     /// The channels whose messages were not known to be sent when the transaction ended.
-    pub(super) unsent: Vec<(ShardId, Bytes)>,
+    unsent: Vec<(ShardId, Bytes)>,
 }
+
+/// Where the owner of a pipeline gets its outcomes.
+type ExecutedReceiver = oneshot::Receiver<Result<Executed, Failure>>;
 
 /// The commands of one connection, from when they are added until they have their outcomes.
 struct Pipeline {
@@ -61,7 +83,7 @@ struct Pipeline {
     /// Without its locks at this moment, the pipeline leaves, and has time for other routes.
     lock_by: Instant,
     deadline: Instant,
-    /// Gets an error only if the outcome is unknown.
+    /// Gets an error only if the outcome is unknown, or admission control refuses the transaction.
     done: oneshot::Sender<Result<Executed, Failure>>,
 }
 
@@ -78,6 +100,24 @@ impl Pipeline {
             retry_reason: of_first.or(Some(RetryReason::Unshared)),
             unsent: Vec::new(),
         }));
+    }
+
+    fn fail(self, failure: Failure) {
+        let _ = self.done.send(Err(failure));
+    }
+}
+
+/// Hands the result of a transaction to the owners of its pipelines.
+fn answer_all(pipelines: Vec<Pipeline>, result: Result<Committed, Failure>) {
+    match result {
+        Ok(committed) => committed.answer(pipelines),
+        Err(unknown @ Failure::Unknown(..)) => {
+            for pipeline in pipelines {
+                pipeline.fail(unknown.clone());
+            }
+        }
+        // Nothing has taken effect, and the reason may concern only some of the commands.
+        Err(_) => pipelines.into_iter().for_each(Pipeline::give_back),
     }
 }
 
@@ -144,6 +184,7 @@ pub(super) struct SpreadPipelines {
     state: Mutex<State>,
     /// Notified when a pipeline is added, or a transaction ends.
     changed: Notify,
+    created: Instant,
 }
 
 impl SpreadPipelines {
@@ -153,6 +194,7 @@ impl SpreadPipelines {
             load: Default::default(),
             state: Mutex::default(),
             changed: Notify::new(),
+            created: now(),
         })
     }
 
@@ -161,13 +203,23 @@ impl SpreadPipelines {
         lock(&self.state).silent.clone()
     }
 
-    /// Queues valid commands for the next transaction, and returns the receiver of their outcomes.
-    pub(super) fn add(
-        self: &Arc<Self>,
+    /// A fault site for the simulation: commands wait until the end of a short period, so that
+    /// those of a few clients arrive together, as those of many do.
+    async fn await_others(&self) {
+        if world::perhaps!("write: it waits for others to share a transaction") {
+            let period = self.cluster.timeout() / 64;
+            let periods = self.created.elapsed().div_duration_f64(period) as u32;
+            sleep_until(self.created + period * periods.saturating_add(1)).await;
+        }
+    }
+
+    /// Makes a pipeline of valid commands, and the receiver of their outcomes.
+    fn pipeline(
+        &self,
         commands: Vec<AtomicWrite>,
         deadline: Instant,
         priority: Priority,
-    ) -> oneshot::Receiver<Result<Executed, Failure>> {
+    ) -> (Pipeline, ExecutedReceiver) {
         let (done, receiver) = oneshot::channel();
         let keys = commands
             .iter()
@@ -193,13 +245,17 @@ impl SpreadPipelines {
             deadline,
             done,
         };
+        (pipeline, receiver)
+    }
+
+    /// Queues a pipeline for the next transaction.
+    fn add(self: &Arc<Self>, pipeline: Pipeline) {
         let mut state = lock(&self.state);
         state.waiting.push_back(pipeline);
         match std::mem::replace(&mut state.has_task, true) {
             true => self.changed.notify_one(),
             false => drop(spawn(self.clone().begin_all())),
         }
-        receiver
     }
 
     /// How long a transaction may take to lock before it counts as slow.
@@ -253,7 +309,7 @@ impl SpreadPipelines {
             world::mark!("write: several pipelines share a transaction");
         }
         let began = now();
-        let result = self.transact(&mut pipelines).await;
+        let result = self.transact(&self.cluster, &mut pipelines).await;
         // This precedes the answers, so that a client which returns at once is not counted twice.
         {
             let mut state = lock(&self.state);
@@ -262,16 +318,7 @@ impl SpreadPipelines {
             state.running.retain(|txn| txn.number != number);
         }
         self.changed.notify_one();
-        match result {
-            Ok(committed) => committed.answer(pipelines),
-            Err(unknown @ Failure::Unknown(..)) => {
-                for pipeline in pipelines {
-                    let _ = pipeline.done.send(Err(unknown.clone()));
-                }
-            }
-            // Nothing has taken effect, and the reason may concern only some of the commands.
-            Err(_) => pipelines.into_iter().for_each(Pipeline::give_back),
-        }
+        answer_all(pipelines, result);
     }
 
     /// Counts the group of a shard as silent until its leader answers.
@@ -285,5 +332,32 @@ impl SpreadPipelines {
             cluster.probe(shard).await;
             lock(&spread.state).silent.remove(&group);
         });
+    }
+}
+
+impl Context<'_> {
+    /// Executes the valid commands of a spread pipeline in the next shared transaction.
+    pub(super) async fn share_transaction(
+        self,
+        commands: Vec<AtomicWrite>,
+        deadline: Instant,
+    ) -> Result<Executed, Failure> {
+        world::mark!("write: a pipeline becomes a transaction");
+        let spread = &self.engine.spread;
+        spread.await_others().await;
+        let priority = self.engine.cluster.priority_of(&self.caller.time);
+        let (pipeline, ended) = spread.pipeline(commands, deadline, priority);
+        spread.add(pipeline);
+        self.await_executed(ended).await
+    }
+
+    /// Waits for the outcomes of a pipeline. The caller's later writes wait for its messages.
+    async fn await_executed(self, ended: ExecutedReceiver) -> Result<Executed, Failure> {
+        let executed = ended.await;
+        let mut executed = executed.unwrap_or_else(|_| Err(Failure::server_stops()))?;
+        for (shard, channel) in std::mem::take(&mut executed.unsent) {
+            (self.caller.in_doubt).add(InDoubtWrite::Messages(shard, channel));
+        }
+        Ok(executed)
     }
 }

@@ -9,6 +9,7 @@
 use super::mixed::outcomes_of;
 use super::port::Port;
 use super::spread::load::LoadShare;
+use super::spread::single::UnderWay;
 use super::{Context, Work};
 use crate::cluster::{Cluster, ReplyFits};
 use crate::failure::Failure;
@@ -64,6 +65,8 @@ struct WriteTask<'a> {
     has_left_runs: bool,
     /// The first remaining write has found its keys locked or changing.
     is_contended: bool,
+    /// Set once the first remaining write has tried [`Route::SharedAttempt`].
+    under_way: Option<UnderWay>,
 }
 
 impl Work for Writes {
@@ -120,6 +123,7 @@ async fn write_each(
         may_transact: true,
         has_left_runs: false,
         is_contended: false,
+        under_way: None,
     };
     // Each iteration gives at least one write its result.
     while let Some(AtomicWrite(ops)) = task.remaining.front() {
@@ -130,6 +134,7 @@ async fn write_each(
             }
             Err(failure) => Err(failure),
         };
+        task.under_way = None;
         if let Err(failure) = result {
             task.end_first(Err(failure));
         }
@@ -164,14 +169,19 @@ impl RoutedTask for WriteTask<'_> {
 
     async fn attempt(&mut self, route: Route) -> Result<(), Failure> {
         let result = match (route, self.retry_reason.take()) {
-            // A shared entry has already refused this write. Trying again would cost another one.
-            (Route::Shared, Some(reason)) => Err(reason.into()),
+            // A shared entry or transaction has already refused this write. Trying again would cost
+            // another one.
+            (Route::Shared | Route::SharedAttempt, Some(reason)) => Err(reason.into()),
             (Route::Shared, None) => self.write_shared().await,
             // Boxed, or the future of every write would be as large as these.
+            (Route::SharedAttempt, None) => Box::pin(self.share_attempt()).await,
             _ => Box::pin(self.write_first(route)).await,
         };
         if let Err(Failure::Retry(
-            reason @ (RetryReason::Locked(_) | RetryReason::Changed | RetryReason::Free),
+            reason @ (RetryReason::Locked(_)
+            | RetryReason::Met
+            | RetryReason::Changed
+            | RetryReason::Free),
         )) = result
         {
             self.is_contended = reason != RetryReason::Free;
@@ -257,8 +267,17 @@ impl WriteTask<'_> {
         Ok(())
     }
 
-    /// Executes the first remaining write on any route but [`Route::Shared`]. As a job, it may take
-    /// the following writes along.
+    /// Executes the first remaining write on [`Route::SharedAttempt`].
+    async fn share_attempt(&mut self) -> Result<(), Failure> {
+        let (context, write) = (self.context, &self.remaining[0]);
+        let outcomes = (context.share_attempt(write, self.shards, &mut self.under_way)).await?;
+        self.end_first(Ok(outcomes));
+        self.has_left_runs = true;
+        Ok(())
+    }
+
+    /// Executes the first remaining write on any other route. As a job, it may take the following
+    /// writes along.
     async fn write_first(&mut self, route: Route) -> Result<(), Failure> {
         let (context, ops) = (self.context, self.remaining[0].0.clone());
         let keys = || ops.iter().flat_map(Op::key_list);
@@ -376,8 +395,8 @@ impl WriteTask<'_> {
         }
     }
 
-    /// Executes the first remaining writes in a shared transaction, if that takes fewer round trips
-    /// than their runs.
+    /// Executes the first remaining writes in a shared transaction or in lockstep, if that is
+    /// quicker than their runs one by one.
     async fn as_transaction(&mut self) {
         let writes = self
             .remaining

@@ -44,7 +44,9 @@ fn each_kind_of_work_takes_its_cheapest_route() {
         (Versions, Groups, Parts),
         (Write, Shard, Shared),
         (Write, Group, Shared),
-        (Write, Groups, Job),
+        (Write, Groups, SharedAttempt),
+        (Delete, Groups, SharedAttempt),
+        (WriteWithValue, Groups, Job),
         (WriteWithValue, Shard, Alone),
         (Delete, Group, Shared),
         (Script, Group, Leader),
@@ -134,6 +136,7 @@ fn contended_work_makes_no_attempt_of_its_own() {
     };
     for (kind, span, view, expected) in [
         (Kind::Write, Span::Shard, contended(true), Route::Job),
+        (Kind::Write, Span::Groups, contended(true), Route::Job),
         (
             Kind::DivisibleRead,
             Span::Groups,

@@ -1,4 +1,4 @@
-//! Decides whether a spread pipeline gains by a transaction.
+//! Decides whether a spread pipeline gains by a transaction, or by going in lockstep with others.
 //!
 //! A transaction saves round trips, but its locks cost processor time for each command. The runs of
 //! many pipelines share their entries, and cost little of it. So the choice depends on the time of
@@ -46,6 +46,18 @@ impl SpreadLoad {
         let cost = LOCK_COST * self.0.load(Relaxed) as u32;
         saved > 0 && commit_time.is_none_or(|time| time * saved > cost)
     }
+
+    /// Whether the pipelines besides that of `share` have so many commands that the processor is
+    /// their bottleneck: their locks would take longer than the commits of a transaction.
+    pub(in crate::engine) fn is_crowded(
+        &self,
+        share: &LoadShare,
+        commit_time: Option<Duration>,
+    ) -> bool {
+        let own = share.0.as_ref().map_or(0, |(_, commands)| *commands);
+        let cost = LOCK_COST * self.0.load(Relaxed).saturating_sub(own) as u32;
+        commit_time.is_some_and(|time| time * (Threshold::FewRuns.get() as u32) < cost)
+    }
 }
 
 #[test]
@@ -59,7 +71,9 @@ fn a_crowd_of_short_pipelines_takes_transactions_only_where_commits_are_slow() {
     }
     assert!(!load.favours_transaction(8, near));
     assert!(load.favours_transaction(8, far) && load.favours_transaction(8, None));
+    assert!(load.is_crowded(&shares[0], near) && !load.is_crowded(&shares[0], far));
     shares.truncate(1);
+    assert!(!load.is_crowded(&shares[0], Some(Duration::ZERO)));
     assert!(load.favours_transaction(8, near));
     assert!(!load.favours_transaction(Threshold::FewRuns.get(), far));
 }

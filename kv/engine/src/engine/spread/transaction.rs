@@ -5,7 +5,7 @@
 //! command that needs them. The commands before it commit, and its connection retries the rest.
 
 use super::{Executed, Pipeline, SpreadPipelines};
-use crate::cluster::{BatchWaiter, Computation, Options, QueuePlaces, WaitPolicy};
+use crate::cluster::{BatchWaiter, Cluster, Computation, Options, QueuePlaces, WaitPolicy};
 use crate::failure::Failure;
 use crate::in_doubt::InDoubtWrites;
 use crate::pops;
@@ -66,10 +66,11 @@ impl Committed {
 }
 
 impl SpreadPipelines {
-    /// Makes attempts until one commits, or fails for good. Pipelines that leave meanwhile are
-    /// answered and removed.
+    /// Makes attempts through `cluster` until one commits, or fails for good. Pipelines that leave
+    /// meanwhile are answered and removed.
     pub(super) async fn transact(
         self: &Arc<Self>,
+        cluster: &Cluster,
         pipelines: &mut Vec<Pipeline>,
     ) -> Result<Committed, Failure> {
         let mut waits = false;
@@ -79,7 +80,8 @@ impl SpreadPipelines {
                 return Ok(Committed::default());
             };
             let waiter = waits.then(|| self.waiter(priority));
-            match (self.attempt(pipelines, waiter.clone()).await, waiter) {
+            let result = self.attempt(cluster, pipelines, waiter.clone()).await;
+            match (result, waiter) {
                 (Err(Failure::Retry(RetryReason::Blocked(_))), Some(waiter)) => {
                     self.cut(pipelines, &waiter);
                 }
@@ -135,6 +137,7 @@ impl SpreadPipelines {
     /// Fails with [`RetryReason::Unreached`] if it has not got its locks in time.
     async fn attempt(
         &self,
+        cluster: &Cluster,
         pipelines: &[Pipeline],
         waiter: Option<Arc<BatchWaiter>>,
     ) -> Result<Committed, Failure> {
@@ -150,7 +153,7 @@ impl SpreadPipelines {
         if waiter.is_none() {
             lock_by = lock_by.min(now() + self.patience());
         }
-        let shards = self.cluster.shards().await?;
+        let shards = cluster.shards().await?;
         let (claims, has_pops) = {
             let commands = || all.iter().flat_map(|(commands, count)| &commands[..*count]);
             (
@@ -160,7 +163,7 @@ impl SpreadPipelines {
         };
         let computed = has_pops.then(pops::ComputedPops::default);
         let in_doubt = Arc::<InDoubtWrites>::default();
-        let cluster = (self.cluster.until(deadline))
+        let cluster = (cluster.until(deadline))
             .with_priority(pipelines[0].priority)
             .with_pops(computed.clone())
             .with_in_doubt(in_doubt.clone());
