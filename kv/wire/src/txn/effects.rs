@@ -7,7 +7,7 @@
 use super::{ABSENT, Audience, Parts, RemainingTtl};
 use bytes::Bytes;
 use kv_redis::channels::Classes;
-use kv_redis::level::DELTAS;
+use kv_redis::level::ANY_ABSENCES;
 use serde::{Deserialize, Serialize};
 
 /// Stands for the version of an absent key that only has to be absent at the commit. Whether it has
@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 /// key has had so high a version, so a group that does not know this one finds the key changed.
 pub const ANY_ABSENCE: u64 = ABSENT | (ABSENT >> 1);
 
-/// Whether effects may have [`ANY_ABSENCE`] at this feature level, as they may have deltas.
+/// Whether effects may have [`ANY_ABSENCE`] at this feature level.
 pub fn allows_any_absence(level: u32) -> bool {
-    level >= DELTAS
+    level >= ANY_ABSENCES
 }
 
 /// Changes that take effect if all keys are still as they were read, and one group serves them all.

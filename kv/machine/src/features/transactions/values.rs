@@ -60,7 +60,7 @@ impl<'a> Audiences<'a> {
         }
     }
 
-    fn of(self, target: &Target, key: &Bytes) -> Audience {
+    pub(super) fn of(self, target: &Target, key: &Bytes) -> Audience {
         let audience = self.subscribers.of(key);
         if target.level < POP_RETURNS {
             return audience;

@@ -2,6 +2,7 @@
 
 use crate::{Reply, double, number};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::time::Duration;
 
 pub(crate) type Parsed<T> = Result<T, Reply>;
@@ -70,11 +71,11 @@ pub(crate) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    pub(crate) fn next(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn next(&mut self) -> Option<SmallVec<u8, 16>> {
         let (first, rest) = self.rest.split_first()?;
         self.rest = rest;
         // No option is longer; a value in its place is not copied.
-        Some(first[..first.len().min(16)].to_ascii_lowercase())
+        Some(first.iter().take(16).map(u8::to_ascii_lowercase).collect())
     }
 
     /// The value of an option.
