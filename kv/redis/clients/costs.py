@@ -1,10 +1,9 @@
-"""What collections, JSON, scripts and blocking commands cost on the proxy port of a leader.
+"""How soon a blocked client wakes, and how long commands on very large collections take, on a leader's proxy port.
 
-Starts a cluster of two groups, and prints figures. Needs redis-py and redis-benchmark.
+Starts a cluster of two groups, and prints figures. Needs redis-py and redis-cli.
 """
 
 import argparse
-import json
 import random
 import socket
 import subprocess
@@ -17,11 +16,7 @@ from statistics import median
 from redis import Redis
 from up import Cluster
 
-LIMITER = "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('expire', KEYS[1], 60) end return n"
-# All keys have the tag {b}, which is in group 1.
-WRITES = ["set {b}__rand_int__ xxx", "lpush {b}l xxx", "rpop {b}l", "hset {b}h __rand_int__ xxx",
-          "sadd {b}s __rand_int__", "zadd {b}z __rand_int__ __rand_int__"]
-# N is the number of elements, and R a random one.
+# All keys have the tag {b}, which is in group 1. N is the number of elements, and R a random one.
 SHORT = ["rpush {b}lN R", "lpop {b}lN", "hset {b}hN R x", "hget {b}hN R", "zadd {b}zN R.5 R", "zrank {b}zN R",
          "lrange {b}lN R R+9", "zrange {b}zN R R+9"]
 LONG = ["lrange {b}lN 0 -1", "hgetall {b}hN", "smembers {b}sN", "zrange {b}zN 0 -1", "lrem {b}lN 0 x"]
@@ -32,39 +27,6 @@ def took_ms(redis: Redis, line: str) -> float:
     began = time.perf_counter()
     redis.execute_command(*line.split())
     return 1000 * (time.perf_counter() - began)
-
-
-def rates(redis: Redis, port: int) -> None:
-    """64 connections with one command each; the median of three rounds."""
-    seen: dict[str, list[float]] = {}
-    for line in 3 * [*WRITES, f"evalsha {redis.script_load(LIMITER)} 1 {{b}}hot"]:
-        command = f"redis-benchmark -p {port} -c 64 -n 50000 -r 100000 --csv {line}".split()
-        row = subprocess.check_output(command, text=True).splitlines()[-1]
-        seen.setdefault(line.split()[0], []).append(float(row.split('"')[3]))
-    for name, each in seen.items():
-        print(f"{name}: {median(each):.0f} a second, {median(each) / median(seen['set']):.2f} of SET")
-
-
-def documents(redis: Redis, port: int) -> None:
-    """A document of 1 KiB as JSON and as a string, with 64 connections; the median of three rounds."""
-    items = [{"id": 1000 + n, "name": f"item-{n:012}", "price": n + 0.25, "sold": True} for n in range(14)]
-    text = json.dumps({"count": 0, "items": items, "note": ""}, separators=(",", ":"))
-    text = text[:-2].ljust(1022, "x") + text[-2:]
-    string, document = "{b}s__rand_int__", "{b}j__rand_int__"
-    lines = [f"set {string} {text}", f"json.set {document} $ {text}", f"json.numincrby {document} $.count 1",
-             f"get {string}", f"json.get {document}", f"json.get {document} $.items[3].name"]
-    with redis.pipeline(transaction=False) as each:
-        for n in range(10_000):
-            each.execute_command("json.set", f"{{b}}j{n:012}", "$", text)
-        each.execute()
-    seen: dict[str, list[float]] = {}
-    for line in 3 * lines:
-        command = f"redis-benchmark -p {port} -c 64 -n 50000 -r 10000 --csv {line}".split()
-        row = subprocess.check_output(command, text=True).splitlines()[-1]
-        seen.setdefault(line, []).append(float(row.split('","')[-7]))
-    for at, line in enumerate(lines):
-        rate, plain = median(seen[line]), median(seen[lines[at - at % 3]])
-        print(f"{line.replace(text, '…')}: {rate:.0f} a second, {rate / plain:.2f} of the string's")
 
 
 def waking(redis: Redis, port: int) -> None:
@@ -114,7 +76,7 @@ def sizes(redis: Redis, port: int) -> None:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (rates, documents, waking, sizes)}
+    parts = {part.__name__: part for part in (waking, sizes)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kvctl", default="target/release/kvctl", type=Path)
     parser.add_argument("--port", default=17000, type=int, help="as of `kvctl up`")

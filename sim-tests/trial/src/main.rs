@@ -10,6 +10,7 @@
 //! cargo trial repair
 //! cargo trial shards
 //! cargo trial versus target/dist
+//! cargo trial versus target/release --only ZADD script --through leader --seconds 0.5
 //! ```
 //!
 //! The servers and the attackers are child processes of this program and use the loopback
@@ -104,8 +105,8 @@ fn run() -> i32 {
             #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
             seconds: u64,
         },
-        /// Loads a group of three and Redis in turns: prints their rates, and the time of the
-        /// leader's threads
+        /// Loads one group, two groups and Redis in turns with every family of commands: prints
+        /// their rates by the gap, and the time of the leader's threads
         Versus(versus::Args),
         /// Puts into a group of three, 1 024 at a time: prints the servers' processor time per put
         Cpu {
