@@ -3,7 +3,8 @@
 //! A plain `SET` is a write of its own, without options, whose value fits into the row of its key.
 //! In the decoded step an empty write keeps its place.
 //!
-//! The short words of commands on collections are copied side by side into a few buffers.
+//! The short words of commands on collections are copied side by side into a few buffers. One word
+//! keeps its whole buffer alive, so a row or a table that outlives the entry must copy it.
 
 use super::command::{Command, DATED};
 use super::value::PIECE_BYTES;
