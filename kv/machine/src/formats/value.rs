@@ -340,8 +340,8 @@ impl Head {
 
 /// The value in the row of a short string without a deadline. `None`: it is another row.
 pub(crate) fn plain(row: &[u8]) -> Option<&[u8]> {
-    let (header, value) = row.split_first_chunk::<HEADER>()?;
-    (header.starts_with(&PLAIN) && value.len() <= PIECE_BYTES).then_some(value)
+    let string = ShortString::from_row(row)?;
+    string.deadline.is_none().then_some(string.value)
 }
 
 /// Replaces `row` by that of a short string without a deadline.
@@ -350,6 +350,47 @@ pub(crate) fn write_plain(row: &mut Vec<u8>, change: u64, value: &[u8]) {
     row.extend_from_slice(&PLAIN);
     row.extend_from_slice(&change.to_be_bytes());
     row.extend_from_slice(value);
+}
+
+/// A string that is in the row of its key, decoded without a copy.
+#[derive(Clone, Copy)]
+pub(crate) struct ShortString<'a> {
+    /// See [`Head::change`].
+    pub(crate) version: u64,
+    /// See [`Head::expires`].
+    pub(crate) deadline: Option<Deadline>,
+    pub(crate) value: &'a [u8],
+}
+
+impl<'a> ShortString<'a> {
+    /// Decodes a row. `None`: it is another row, or is damaged, which [`Head::from_row`] can tell.
+    #[inline]
+    pub(crate) fn from_row(row: &'a [u8]) -> Option<ShortString<'a>> {
+        let (&[format, kind, flags], mut rest) = row.split_first_chunk::<3>()?;
+        if format != VERSION || kind != Kind::String as u8 {
+            return None;
+        }
+        let mut number = || {
+            let (found, after) = rest.split_first_chunk::<8>()?;
+            rest = after;
+            Some(u64::from_be_bytes(*found))
+        };
+        let version = number()?;
+        let deadline = match flags {
+            0 => None,
+            EXPIRES => Some(Deadline::at(number()?)),
+            _ if flags == EXPIRES | DATED => Some(Deadline {
+                log_ms: number()?,
+                unix_ms: Some(number()?),
+            }),
+            _ => return None,
+        };
+        (rest.len() <= PIECE_BYTES).then_some(ShortString {
+            version,
+            deadline,
+            value: rest,
+        })
+    }
 }
 
 /// Decodes the row of a key. A row that cannot be decoded is damage.

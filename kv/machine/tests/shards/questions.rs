@@ -130,6 +130,29 @@ fn collections_of_two_shards_are_read_with_the_deadline_of_either() {
 }
 
 #[test]
+fn a_short_string_is_read_until_its_deadline() {
+    let (mut group, lasting, brief) = (group(), key(0, 0), key(1, 0));
+    write(&mut group, &format!("set {lasting} a"));
+    write(&mut group, &format!("set {brief} b px 500"));
+    let (end_ms, alive) = (group.time_ms + 500, versions(&group, &[&lasting, &brief]));
+    let questions = [
+        read(&format!("get {brief}")),
+        read(&format!("mget {lasting} {brief}")),
+    ];
+    let answers = |until: Option<Deadline>, value: Reply| {
+        let both = Reply::Array(vec![Reply::bulk("a"), value.clone()]);
+        [value, both].map(|reply| (until, QuestionReply::Reply(reply)))
+    };
+    group.time_ms = end_ms - 1;
+    let before = answers(Some(Deadline::at(end_ms)), Reply::bulk("b"));
+    assert_eq!(ask_all(&group, &questions), before);
+    assert_eq!(versions(&group, &[&lasting, &brief]), alive);
+    group.time_ms = end_ms;
+    assert_eq!(ask_all(&group, &questions), answers(None, Reply::Null));
+    assert_ne!(versions(&group, &[&lasting, &brief]), alive);
+}
+
+#[test]
 fn a_reply_has_room_for_each_of_its_keys() {
     let (mut group, one, other) = (group(), key(0, 0), key(1, 0));
     let (mget, value) = (read(&format!("mget {one} {other}")), "v".repeat(5000));

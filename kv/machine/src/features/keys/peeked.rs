@@ -1,7 +1,7 @@
 //! Looks up the keys of a query's questions together, before the questions are answered one by one.
 
 use crate::features::shards::Shards;
-use crate::formats::value;
+use crate::formats::value::ShortString;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use raft::store::{Key, Rows};
@@ -17,20 +17,11 @@ pub(crate) struct Peeked<'a> {
     pub(super) row: Option<&'a [u8]>,
 }
 
-/// A short string without a deadline.
-pub(super) struct PlainString<'a> {
-    pub(super) version: u64,
-    pub(super) value: &'a [u8],
-}
-
 impl<'a> Peeked<'a> {
-    /// What the key holds, if its row is at hand and is that of a short string without a deadline.
-    pub(super) fn plain(self) -> Option<PlainString<'a>> {
-        let row = self.row?;
-        let value = value::plain(row)?;
-        // The header of such a row ends with the version.
-        let version = u64::from_be_bytes(*row[..row.len() - value.len()].last_chunk()?);
-        Some(PlainString { version, value })
+    /// What the key holds, if its row is at hand and is that of a short string. The string may have
+    /// expired.
+    pub(super) fn string(self) -> Option<ShortString<'a>> {
+        ShortString::from_row(self.row?)
     }
 }
 

@@ -4,11 +4,12 @@ use super::Keys;
 use super::budget::Failure;
 use super::eviction::is_use;
 use super::peeked::Peeked;
-use super::view::View;
+use super::view::{View, without_paused_date};
 use crate::features::shards::Shards;
 use crate::formats::locked::Locked;
 use crate::formats::pages::Pages;
 use crate::formats::query::{Answer, Query};
+use crate::formats::value::ShortString;
 use crate::formats::{keys, value};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -57,16 +58,35 @@ fn refused(response: Response) -> Result<Answer, StoreError> {
     Ok(Answer::Timed(None, response))
 }
 
-/// Until when that which a view has read holds, in the group's log time. `shard` is the one with
-/// which the view has begun.
-fn holds_until(shards: &Shards, shard: ShardId, now_ms: u64, view: &View<'_>) -> Option<Deadline> {
-    let (deadline, here) = (view.deadline()?, &shards[shard]);
+/// Converts the deadline of a reply from the time of a shard's copy into the group's log time. For
+/// a view, `shard` is the one with which it has begun.
+fn holds_until(shards: &Shards, shard: ShardId, now_ms: u64, deadline: Deadline) -> Deadline {
+    let here = &shards[shard];
     let event = Event::Deadline {
         at: deadline.log_ms,
         time: here.time(now_ms),
     };
     observe(shards.site(), event);
-    Some(here.log_deadline(deadline))
+    here.log_deadline(deadline)
+}
+
+/// The short string that a key holds, and until when in the group's log time. `None`: it takes a
+/// view to read the key.
+fn short_string<'a>(
+    shards: &Shards,
+    now_ms: u64,
+    key: Peeked<'a>,
+) -> Option<(Option<Deadline>, ShortString<'a>)> {
+    let (string, shard) = (key.string()?, key.shard?);
+    let Some(at) = string.deadline else {
+        return Some((None, string));
+    };
+    let here = &shards[shard];
+    let now = shards.target(shard, here, here.time(now_ms), 0).now;
+    (at.remaining(now) > 0).then(|| {
+        let until = holds_until(shards, shard, now_ms, without_paused_date(at, now));
+        (Some(until), string)
+    })
 }
 
 impl Keys {
@@ -86,15 +106,15 @@ impl Keys {
             self.note_reads(keys.iter().map(|peeked| peeked.key));
         }
         if let (Read::Get(_), [key]) = (read, keys)
-            && let Some(plain) = key.plain()
+            && let Some((until, string)) = short_string(shards, now_ms, *key)
         {
             world::mark!("read: a plain GET takes the short way");
-            let reply = Reply::Bulk(Bytes::copy_from_slice(plain.value));
+            let reply = Reply::Bulk(Bytes::copy_from_slice(string.value));
             let answer = match wants_versions {
-                true => QuestionReply::Versioned(reply, KeyVersions::from([plain.version])),
+                true => QuestionReply::Versioned(reply, KeyVersions::from([string.version])),
                 false => QuestionReply::Reply(reply),
             };
-            return Ok((None, answer));
+            return Ok((until, answer));
         }
         if matches!(read, Read::Watch(_)) && keys.iter().any(|key| key.shard != keys[0].shard) {
             return Ok(open());
@@ -143,8 +163,9 @@ impl Keys {
         let (here, created) = (&shards[shard], self.counters(shard).more.created);
         let target = shards.target(shard, here, here.time(now_ms), created);
         let mut view = View::of_peeked(rows, target, shards, now_ms, keys);
+        let in_log_time = |at| holds_until(shards, shard, now_ms, at);
         match answer(&mut view) {
-            Ok(answer) => Ok((holds_until(shards, shard, now_ms, &view), answer)),
+            Ok(answer) => Ok((view.deadline().map(in_log_time), answer)),
             Err(failure) => failure.limit().map(|_| open()),
         }
     }
@@ -211,7 +232,8 @@ impl Keys {
                 Err(Failure::Store(error)) => return Err(error),
             }
         }
-        let until = holds_until(shards, shard, now_ms, &view);
+        let in_log_time = |at| holds_until(shards, shard, now_ms, at);
+        let until = view.deadline().map(in_log_time);
         Ok(Answer::Timed(until, respond(replies)))
     }
 }

@@ -5,7 +5,7 @@ use super::peeked::Peeked;
 use crate::features::shards::Shards;
 use crate::formats::absence;
 use crate::formats::target::Target;
-use crate::formats::value::{self, Head, PIECE_BYTES, Stored};
+use crate::formats::value::{self, Head, PIECE_BYTES, ShortString, Stored};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::level::{ABSENT_VERSIONS, BASELINE, NEWEST};
@@ -47,6 +47,12 @@ pub(super) fn join(
         whole.extend_from_slice(&piece(number as u32)?[within(number)]);
     }
     Ok(whole.freeze())
+}
+
+/// A deadline without its time of day if that stands still at `now`, and so cannot come.
+pub(super) fn without_paused_date(at: Deadline, now: Now) -> Deadline {
+    let unix_ms = at.unix_ms.filter(|_| !now.is_paused());
+    Deadline { unix_ms, ..at }
 }
 
 /// What a view needs to go from one shard of the group to another.
@@ -187,6 +193,32 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Adds a deadline of the target to [`View::deadline`].
+    fn note_deadline(&mut self, at: Deadline) {
+        let now = self.target.now;
+        let behind_ms = self.first_ms.wrapping_sub(now.log_ms) as i64;
+        let deadline = Deadline {
+            log_ms: at.log_ms.saturating_add_signed(behind_ms),
+            ..without_paused_date(at, now)
+        };
+        let all = self.deadline.get_or_insert(deadline);
+        all.log_ms = all.log_ms.min(deadline.log_ms);
+        all.unix_ms = [all.unix_ms, deadline.unix_ms].into_iter().flatten().min();
+    }
+
+    /// What a key holds, if its row is at hand and is that of a short string that has not expired.
+    fn living_string(&mut self, peeked: Peeked<'a>) -> Option<ShortString<'a>> {
+        let string = peeked.string()?;
+        if let Some(at) = string.deadline {
+            self.turn_to(peeked.key);
+            if at.remaining(self.target.now) == 0 {
+                return None;
+            }
+            self.note_deadline(at);
+        }
+        Some(string)
+    }
+
     /// The row of a key, even if it has expired.
     fn row(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
         self.turn_to(key);
@@ -207,16 +239,8 @@ impl<'a> View<'a> {
                     log_ms: u64::MAX,
                     unix_ms: Some(at),
                 });
-            let now = self.target.now;
-            let behind_ms = self.first_ms.wrapping_sub(now.log_ms) as i64;
             for at in living.and_then(Head::expires).into_iter().chain(field) {
-                let deadline = Deadline {
-                    log_ms: at.log_ms.saturating_add_signed(behind_ms),
-                    unix_ms: at.unix_ms.filter(|_| !now.is_paused()),
-                };
-                let all = self.deadline.get_or_insert(deadline);
-                all.log_ms = all.log_ms.min(deadline.log_ms);
-                all.unix_ms = [all.unix_ms, deadline.unix_ms].into_iter().flatten().min();
+                self.note_deadline(at);
             }
             self.last = Some((key.clone(), head));
         }
@@ -241,8 +265,8 @@ impl<'a> View<'a> {
         let mut versions = KeyVersions::with_capacity(keys.len());
         for (index, peeked) in keys.iter().enumerate() {
             self.peeked = &keys[index..];
-            let version = match peeked.plain() {
-                Some(plain) => plain.version,
+            let version = match self.living_string(*peeked) {
+                Some(string) => string.version,
                 None if self.has_expired_fields(peeked.key)? => break,
                 None => match self.stat(peeked.key)? {
                     Some(stat) => stat.version,
@@ -338,12 +362,12 @@ impl Keyspace for View<'_> {
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Failure> {
-        if let Some(plain) = self.peek(key).and_then(Peeked::plain) {
+        if let Some(string) = self.peek(key).and_then(|it| self.living_string(it)) {
             return Ok(Some(Stat {
                 kind: Kind::String,
-                len: plain.value.len(),
-                deadline: None,
-                version: plain.version,
+                len: string.value.len(),
+                deadline: string.deadline,
+                version: string.version,
             }));
         }
         Ok(self.head(key)?.map(|head| Stat {
@@ -361,8 +385,8 @@ impl Keyspace for View<'_> {
         };
         self.room = room;
         self.budget.value(range.len())?;
-        if let Some(plain) = self.peek(key).and_then(Peeked::plain) {
-            return Ok(Bytes::copy_from_slice(&plain.value[range]));
+        if let Some(string) = self.peek(key).and_then(|it| self.living_string(it)) {
+            return Ok(Bytes::copy_from_slice(&string.value[range]));
         }
         self.turn_to(key);
         let (rows, target) = (self.rows, self.target);
