@@ -218,10 +218,11 @@ impl Jobs {
             let (own_leader, has_hint, is_across) = locate(&plan);
             // A further job joins for one of two reasons. If it or the sequence needs a batch,
             // sharing that saves a transaction: pipelined jobs that lock would only wait for each
-            // other. And scripts of one group can share one execution at its leader.
+            // other. And scripts of one group can share one execution at its leader. A plain
+            // write cannot: it may be a pop, whose outcome that route does not record.
             let (needs_batch, shares_execution) = (
                 any_contended || has_hint || is_across || batch_leader.locks,
-                is_script && own_leader == batch_leader,
+                is_script && plan.job.kind() == Kind::Script && own_leader == batch_leader,
             );
             if !(needs_batch || shares_execution) || is_large(&plan) || !load.add([&plan]) {
                 break;

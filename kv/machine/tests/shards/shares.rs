@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_machine::command::{Command, Enter};
 use kv_machine::query::Query;
 use kv_machine::state::to_runs;
-use kv_redis::level::DELTAS;
+use kv_redis::level::ANY_ABSENCES;
 use kv_wire::api::{Op, Outcome, Request, Response};
 use kv_wire::step::{AtomicWrite, LockOwner, Obstacle, Share, Step, StepReply};
 use kv_wire::txn::effects::{ANY_ABSENCE, Effects, ReadSetEntry};
@@ -163,7 +163,7 @@ fn a_key_that_only_has_to_be_absent_may_have_existed_in_between() {
         step(&mut group, 0, Step::Run(vec![AtomicWrite(vec![op])]));
     }
     assert!(!is_taken(&mut group, ANY_ABSENCE), "the level is too low");
-    group.set(DELTAS, usize::MAX);
+    group.set(ANY_ABSENCES, usize::MAX);
     assert!(!is_taken(&mut group, ABSENT), "its version has risen");
     assert!(is_taken(&mut group, ANY_ABSENCE));
     assert!(!is_taken(&mut group, ANY_ABSENCE), "it exists");

@@ -9,7 +9,7 @@ use super::ClientState;
 use super::scripts::count_limits;
 use crate::redis::scripts::ReadyScript;
 use kv_engine::route::RetryReason;
-use kv_engine::{BurstResult, Failure, Job, JoinResult, Programs};
+use kv_engine::{BurstResult, Failure, Job, JoinResult, Programs, RunSize};
 use kv_wire::api::{Op, Outcome};
 use kv_wire::txn_batch::BatchLeader;
 use smallvec::SmallVec;
@@ -32,6 +32,8 @@ pub(super) struct OpenJobs {
     leader: Option<BatchLeader>,
     jobs: Vec<Arc<dyn Job>>,
     scripts: Scripts,
+    /// The writes reserve no memory for their replies, so together they have the limits of a run.
+    writes: RunSize,
 }
 
 /// Jobs whose results are awaited.
@@ -73,7 +75,8 @@ impl OpenJobs {
         leader: Option<BatchLeader>,
         ops: Vec<Op>,
     ) -> JoinResult {
-        match engine.job_of(ops).is_some_and(|job| self.add(leader, job)) {
+        let fits = self.writes.add(&ops);
+        match fits && engine.job_of(ops).is_some_and(|job| self.add(leader, job)) {
             true => JoinResult::Yes,
             false => self.turn_away(),
         }
