@@ -51,6 +51,9 @@ fn compute(
     check_keys(claims.values().flat_map(|claim| claim.keys.keys())).map_err(Failure::TooLarge)?;
     let (mut workspace, mut left) = (Workspace::new(apply.shards.level()), MAX_FOUND_BYTES as u64);
     let block = Threshold::StringBlock.get();
+    // The version of an absent key is never stored, and only a comparison looks at it.
+    let any_absence = !ops.iter().any(|op| matches!(op, Op::Expect { .. }));
+    workspace.reserve(claims.values().map(|claim| claim.keys.len()).sum());
     for (shard, claim) in claims {
         let target = apply.target(*shard);
         let mut shard_read = read_keys_to_change(
@@ -59,6 +62,7 @@ fn compute(
             claim,
             if workspace.is_whole { left } else { 0 },
             &mut left,
+            any_absence,
         )?;
         // A long string is read in blocks.
         for ((key, needed), state) in claim.keys.iter().zip(&mut shard_read.key_states) {

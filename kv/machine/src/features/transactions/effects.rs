@@ -2,8 +2,7 @@
 //! their read set has changed since. It takes no locks.
 
 use super::Transactions;
-use super::source::read_for_effects;
-use super::values::{Audiences, replaced_bytes, store_part};
+use super::values::{Audiences, read_key, replaced_bytes, store_part};
 use crate::features::apply::Apply;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::view::View;
@@ -111,7 +110,7 @@ impl Transactions {
             let mut view = View::of(apply.rows, target);
             let any_absence =
                 seen.version == ANY_ABSENCE && allows_any_absence(apply.shards.level());
-            let key_read = read_for_effects(&mut view, audiences, &seen.key, None, any_absence)
+            let key_read = read_key(&mut view, audiences, &seen.key, None, any_absence)
                 .and_then(|state| Ok((state, view.has_expired_fields(&seen.key)?)));
             let state = match key_read {
                 Ok((_, true)) => return Ok(Err(Obstacle::Changed)),

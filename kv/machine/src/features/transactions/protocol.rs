@@ -208,7 +208,8 @@ impl Transactions {
             return Ok(StepReply::Full(reason));
         }
         let mut left = MAX_FOUND_BYTES as u64;
-        match read_keys_to_change(apply, target, claim, room as u64, &mut left) {
+        // `false`: the coordinator may compare the versions of absent keys.
+        match read_keys_to_change(apply, target, claim, room as u64, &mut left, false) {
             Ok(shard_read) => Ok(StepReply::Granted(id, shard_read)),
             Err(failure) => failure.limit().map(StepReply::Invalid),
         }

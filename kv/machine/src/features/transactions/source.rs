@@ -20,7 +20,6 @@ use kv_wire::question::QuestionReply;
 use kv_wire::slot;
 use kv_wire::step::Obstacle;
 use kv_wire::txn::KeyState;
-use kv_wire::txn::effects::ANY_ABSENCE;
 use kv_wire::txn::workspace::{Source, Workspace};
 use raft::store::{Rows, StoreError};
 use std::sync::Mutex;
@@ -44,25 +43,6 @@ struct Trouble {
     error: Option<StoreError>,
     /// A key has expired by the leader's time alone. Under the next leader it could come back.
     is_ahead: bool,
-}
-
-/// Reads a key for a read set, like [`read_key`]. With `any_absence`, an absent key gets the
-/// version [`ANY_ABSENCE`].
-pub(super) fn read_for_effects(
-    view: &mut View<'_>,
-    audiences: Audiences<'_>,
-    key: &Bytes,
-    room: Option<u64>,
-    any_absence: bool,
-) -> Result<KeyState, Failure> {
-    if !any_absence || view.stat(key)?.is_some() {
-        return read_key(view, audiences, key, room);
-    }
-    Ok(KeyState {
-        version: ANY_ABSENCE,
-        audience: audiences.of(view.target(), key),
-        ..KeyState::default()
-    })
 }
 
 impl Here<'_> {
@@ -92,8 +72,7 @@ impl Here<'_> {
             true => Threshold::StringBlock.get(),
             false => MAX_PAGE,
         };
-        let key_state =
-            read_for_effects(&mut view, audiences, key, Some(room as u64), any_absence)?;
+        let key_state = read_key(&mut view, audiences, key, Some(room as u64), any_absence)?;
         let here = &self.shards[shard];
         let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
         if !key_state.exists() && view.lives_at(key, state.now)? || view.has_expired_fields(key)? {

@@ -24,6 +24,7 @@ use kv_wire::execute::long_value;
 use kv_wire::feed::TransactionId;
 use kv_wire::slot;
 use kv_wire::step::StepReply;
+use kv_wire::txn::effects::ANY_ABSENCE;
 use kv_wire::txn::workspace::too_many_values;
 use kv_wire::txn::{
     ABSENT, Audience, Change, Claim, Fact, KeyState, Overwrite, Part, RemainingTtl, ShardRead,
@@ -73,12 +74,13 @@ impl<'a> Audiences<'a> {
 }
 
 /// Reads the state of a key. The state includes the value if that has at most `room` bytes. With
-/// `None` it never does.
+/// `None` it never does. With `any_absence`, an absent key gets the version [`ANY_ABSENCE`].
 pub(super) fn read_key(
     view: &mut View<'_>,
     audiences: Audiences<'_>,
     key: &Bytes,
     room: Option<u64>,
+    any_absence: bool,
 ) -> Result<KeyState, Failure> {
     let (now, stat) = (view.now(), view.stat(key)?);
     let len = stat.map_or(0, |stat| stat.len as u64);
@@ -89,6 +91,7 @@ pub(super) fn read_key(
         },
         version: match stat {
             Some(stat) => stat.version,
+            None if any_absence => ANY_ABSENCE,
             None => ABSENT | view.last_version(key)?,
         },
         expires: stat
@@ -101,16 +104,18 @@ pub(super) fn read_key(
 }
 
 /// Reads the keys of a claim, with up to `room` bytes of their values. Changes will get `version`.
+/// See [`read_key`] for `any_absence`.
 fn read_keys(
     view: &mut View<'_>,
     audiences: Audiences<'_>,
     claim: &Claim,
     version: u64,
     mut room: u64,
+    any_absence: bool,
 ) -> Result<ShardRead, Failure> {
     let (now, mut states) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in claim.keys.iter() {
-        let state = read_key(view, audiences, key, needed.then_some(room))?;
+        let state = read_key(view, audiences, key, needed.then_some(room), any_absence)?;
         room -= state.value.as_ref().map_or(0, |_| state.len);
         states.push(state);
     }
@@ -133,13 +138,15 @@ pub(super) fn replaced_bytes(state: &KeyState) -> u64 {
 }
 
 /// Reads keys that may be changed. A change reads the old value, so their lengths are subtracted
-/// from `left`, the bytes of values that the log entry may still read.
+/// from `left`, the bytes of values that the log entry may still read. See [`read_key`] for
+/// `any_absence`.
 pub(super) fn read_keys_to_change(
     apply: &Apply<'_>,
     target: Target,
     claim: &Claim,
     room: u64,
     left: &mut u64,
+    any_absence: bool,
 ) -> Result<ShardRead, Failure> {
     let shard_read = read_keys(
         &mut View::of(apply.rows, target),
@@ -147,6 +154,7 @@ pub(super) fn read_keys_to_change(
         claim,
         target.change,
         room,
+        any_absence,
     )?;
     let bytes: u64 = shard_read.key_states.iter().map(replaced_bytes).sum();
     let all = MAX_FOUND_BYTES - *left as usize + bytes as usize;
@@ -298,6 +306,8 @@ impl Transactions {
             claim,
             target.change,
             room.min(MAX_VALUE as u64),
+            // The coordinator may compare the versions of absent keys.
+            false,
         ) {
             Ok(shard_read) => {
                 // Who asks for all that an answer can have would ask again and again.
