@@ -18,7 +18,6 @@ use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_see
 use kv_thresholds::Threshold;
 use std::convert::Infallible;
 use std::ops::Range;
-use std::sync::Arc;
 
 impl Keyspace for Workspace<'_> {
     /// The text of an exceeded limit, or of data that are missing.
@@ -229,9 +228,7 @@ impl KeyspaceMut for Workspace<'_> {
             && classes.has(class)
         {
             let note = Note::Happened(class, event.into(), name.clone());
-            Arc::make_mut(self.parts.entry(shard).or_default())
-                .notes
-                .push(note);
+            self.add_note(shard, note);
         }
     }
 
@@ -253,9 +250,7 @@ impl KeyspaceMut for Workspace<'_> {
             _ => key.is_popped = event != PopEvent::Cancelled,
         }
         let (shard, note) = (key.shard, Note::Returns(name.clone(), event.into()));
-        Arc::make_mut(self.parts.entry(shard).or_default())
-            .notes
-            .push(note);
+        self.add_note(shard, note);
     }
 
     fn publish(&mut self, message: &Message) -> u64 {
@@ -271,9 +266,7 @@ impl KeyspaceMut for Workspace<'_> {
             return 0;
         };
         let note = Note::Published(message.clone());
-        Arc::make_mut(self.parts.entry(shard).or_default())
-            .notes
-            .push(note);
+        self.add_note(shard, note);
         audience.reached(message.sharded)
     }
 }

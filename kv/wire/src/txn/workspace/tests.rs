@@ -144,3 +144,37 @@ fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
         changes.map(|change| (key.clone(), change))
     );
 }
+
+#[test]
+fn an_undone_write_takes_only_its_own_additions_out_of_the_parts() {
+    let (keys, mut workspace) = (["a", "b", "c", "d"].map(Bytes::from), Workspace::new(3));
+    for (shard, keys) in (0..).zip(keys.chunks(2)) {
+        let claim = Claim {
+            keys: [(keys[0].clone(), true), (keys[1].clone(), true)].into(),
+            ..Claim::default()
+        };
+        let absent = KeyState {
+            version: crate::txn::ABSENT,
+            ..KeyState::default()
+        };
+        let shard_read = ShardRead {
+            key_states: vec![absent; 2],
+            ..ShardRead::default()
+        };
+        workspace.add(shard, &claim, shard_read);
+    }
+    workspace.run_write(&[Op::Redis(op("set a kept"))]);
+    let before = workspace.parts().clone();
+    assert_eq!(before[&0].changes.len(), 1);
+    workspace.begin_write();
+    // The write returns to each part after it has added to the other.
+    for (shard, name) in [(0, "b"), (1, "c"), (0, "a"), (1, "d")] {
+        let key = Bytes::from(name);
+        workspace.run_one(&Op::Redis(op(&format!("set {name} undone"))));
+        workspace.end_write([&key].into_iter()).unwrap();
+        let note = kv_redis::channels::Note::Happened(Classes::default(), "set".into(), key);
+        workspace.add_note(shard, note);
+    }
+    workspace.undo_write();
+    assert_eq!(workspace.into_parts(), before);
+}

@@ -1,12 +1,13 @@
 //! The undo log, which rolls back one write when several share a workspace, as the jobs of a
-//! transaction batch do. A key is saved when the write first uses it, so the cost depends on those
-//! keys and not on the size of the workspace.
+//! transaction batch do. A key is saved when the write first uses it, and a part's lengths when
+//! the write adds to it, so the cost does not depend on the size of the workspace.
 
 use super::{Key, Workspace};
 use crate::execute;
 use crate::op::{Op, Outcome};
-use crate::per_shard::PerShard;
 use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::channels::Note;
 use std::sync::Arc;
 
 /// What is needed to roll back the current write.
@@ -16,21 +17,25 @@ pub(super) struct Undo {
     keys: Vec<(usize, Key)>,
     /// How many keys the workspace had before the write.
     key_count: usize,
-    /// How many changes and how many notes each part had before the write. Empty parts are left
-    /// out.
-    part_lengths: PerShard<(usize, usize)>,
+    /// The lengths of a part before each of the write's additions to it, the earliest first.
+    part_lengths: Vec<PartLengths>,
+}
+
+/// How many changes and how many notes the part of a shard had.
+#[derive(Clone)]
+struct PartLengths {
+    shard: ShardId,
+    changes: usize,
+    notes: usize,
 }
 
 impl Workspace<'_> {
     /// Begins a write. [`Workspace::keep_write`] or [`Workspace::undo_write`] ends it.
     pub fn begin_write(&mut self) {
         self.speculative_calls = None;
-        let parts = self.parts.iter();
-        let lengths = parts.map(|(shard, part)| (*shard, (part.changes.len(), part.notes.len())));
         self.undo = Some(Undo {
-            keys: Vec::new(),
             key_count: self.keys.len(),
-            part_lengths: lengths.filter(|(_, lengths)| *lengths != (0, 0)).collect(),
+            ..Undo::default()
         });
     }
 
@@ -56,7 +61,7 @@ impl Workspace<'_> {
             return Vec::new();
         }
         let too_large = |limit| execute::failed(ops.len(), 0, Outcome::TooLarge(limit));
-        self.keep_write().map_or_else(too_large, |_| outcomes)
+        self.end_used_keys().map_or_else(too_large, |_| outcomes)
     }
 
     /// Saves the key at `index` in the undo log, if the current write has not used it before.
@@ -69,25 +74,54 @@ impl Workspace<'_> {
         }
     }
 
+    /// Saves the lengths of a shard's part in the undo log. It must precede each addition to it.
+    pub(super) fn note_addition(&mut self, shard: ShardId) {
+        if let Some(undo) = &mut self.undo
+            && (undo.part_lengths.last()).is_none_or(|last| last.shard != shard)
+        {
+            let part = self.parts.get(&shard);
+            undo.part_lengths.push(PartLengths {
+                shard,
+                changes: part.map_or(0, |part| part.changes.len()),
+                notes: part.map_or(0, |part| part.notes.len()),
+            });
+        }
+    }
+
+    /// Adds a note to the part of a shard.
+    pub(super) fn add_note(&mut self, shard: ShardId, note: Note) {
+        self.note_addition(shard);
+        let part = Arc::make_mut(self.parts.entry(shard).or_default());
+        part.notes.push(note);
+    }
+
     /// Keeps the current write. Of the keys that it has used, those whose every change must be seen
     /// go to the write set now, as in [`Workspace::end_write`]. Returns the used keys, sorted.
     ///
     /// # Errors
     /// The reason names a limit. The write is undone.
     pub fn keep_write(&mut self) -> Result<Vec<Bytes>, String> {
+        let used = self.end_used_keys()?;
+        let used = used.iter().filter_map(|index| self.keys.get_index(*index));
+        Ok(used.map(|(name, _)| name.clone()).collect())
+    }
+
+    /// Does [`Workspace::keep_write`], and returns the indexes of the used keys.
+    fn end_used_keys(&mut self) -> Result<Vec<usize>, String> {
         let saved = self.undo.iter().flat_map(|undo| &undo.keys);
-        let mut used = Vec::from_iter(saved.filter_map(|(index, _)| {
-            let (name, key) = self.keys.get_index_mut(*index)?;
-            key.is_used = false;
-            Some((name.clone(), *index))
-        }));
-        used.sort_by(|a, b| a.0.cmp(&b.0));
-        let ended = (used.iter()).try_for_each(|(_, index)| self.end_write_at(*index));
+        let mut used = Vec::from_iter(saved.map(|(index, _)| *index));
+        for index in &used {
+            if let Some((_, key)) = self.keys.get_index_mut(*index) {
+                key.is_used = false;
+            }
+        }
+        used.sort_unstable_by_key(|index| self.keys.get_index(*index).map(|(name, _)| name));
+        let ended = used.iter().try_for_each(|index| self.end_write_at(*index));
         match ended {
             Ok(()) => self.undo = None,
             Err(_) => self.undo_write(),
         }
-        ended.map(|()| used.into_iter().map(|(name, _)| name).collect())
+        ended.map(|()| used)
     }
 
     /// Rolls back the current write. The record of missing data and the usage of the limits stay.
@@ -103,12 +137,12 @@ impl Workspace<'_> {
         if self.source.is_none() {
             self.keys.truncate(undo.key_count);
         }
-        for (shard, part) in self.parts.iter_mut() {
-            let (changes, notes) = undo.part_lengths.get(shard).copied().unwrap_or_default();
-            if (part.changes.len(), part.notes.len()) != (changes, notes) {
+        // A part only grows, so the earliest of its lengths are the least.
+        for before in undo.part_lengths {
+            if let Some(part) = self.parts.get_mut(&before.shard) {
                 let part = Arc::make_mut(part);
-                part.changes.truncate(changes);
-                part.notes.truncate(notes);
+                part.changes.truncate(before.changes);
+                part.notes.truncate(before.notes);
             }
         }
     }

@@ -68,14 +68,17 @@ impl Workspace<'_> {
 
     /// Does [`Workspace::end_write`] for the key at `index`.
     pub(super) fn end_write_at(&mut self, index: usize) -> Result<(), String> {
-        if let Some((name, key)) = self.keys.get_index_mut(index)
+        if let Some((_, key)) = self.keys.get_index(index)
             && let is_watched = key.state.audience.watched
             && (is_watched || key.is_new && key.state.exists())
             && key.changed
         {
+            let shard = key.shard;
+            self.note_addition(shard);
+            let (name, key) = self.keys.get_index_mut(index).expect("it was just found");
             key.is_new = false;
             key.keep_pages();
-            key.add_to_write_set(name, self.parts.entry(key.shard).or_default());
+            key.add_to_write_set(name, self.parts.entry(shard).or_default());
             let is_copied = is_watched && key.blocks.is_none();
             let kept = if is_copied { key.state.len } else { 0 };
             self.count(kept as usize)?;
