@@ -46,6 +46,8 @@ struct Item {
     /// The runs that have not been sent. There is at least one.
     runs: VecDeque<Run>,
     groups: GroupSet,
+    /// The next run has already been left out of a round.
+    is_postponed: bool,
     results: RunResults,
     done: oneshot::Sender<RunResults>,
     batcher: Weak<Batcher<Sender>>,
@@ -88,6 +90,7 @@ impl Lockstep {
         let item = Item {
             groups: groups_of(&runs),
             runs,
+            is_postponed: false,
             results,
             done,
             batcher: Arc::downgrade(&self.0),
@@ -107,6 +110,7 @@ fn groups_of(runs: &VecDeque<Run>) -> GroupSet {
 
 /// Leaves to the next round the pipelines whose run is for the group to which most others go then.
 /// On two groups all pipelines so come to take the same turns, and a round is a single entry.
+/// A run is postponed only once, or new pipelines could keep it waiting beyond its deadline.
 fn postpone_those_out_of_step(items: &mut Vec<Item>) {
     let mut counts = BTreeMap::<Recipient, usize>::new();
     for following in items.iter().filter_map(|item| item.runs.get(1)) {
@@ -114,7 +118,11 @@ fn postpone_those_out_of_step(items: &mut Vec<Item>) {
     }
     let of_most = (counts.into_iter()).find(|(_, count)| 2 * *count > items.len());
     if let Some((next, _)) = of_most {
-        (items.extract_if(.., |item| item.runs[0].address.to == next)).for_each(Item::queue);
+        let is_ahead = |item: &mut Item| !item.is_postponed && item.runs[0].address.to == next;
+        for mut item in items.extract_if(.., is_ahead) {
+            item.is_postponed = true;
+            item.queue();
+        }
     }
 }
 
@@ -153,6 +161,7 @@ impl Sender {
             goes_on = self.send_next(&mut item.runs, &mut item.results) => goes_on,
         };
         if goes_on {
+            item.is_postponed = false;
             item.queue();
         } else {
             let _ = item.done.send(item.results);
