@@ -16,7 +16,6 @@ use crate::shared::TimeClass;
 use crate::timeouts::LEAST_TIME;
 use crate::write_session::JobsPayload;
 use ctrler_client::config::ShardId;
-use futures_util::future::join_all;
 use kv_wire::step::SessionKey;
 use kv_wire::txn_batch::{BatchLeader, EncodedJob, JobsReport};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -203,7 +202,8 @@ impl BatchSender for Sender {
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else {
             return;
         };
-        let (mut encoded, mut ages) = (Vec::new(), Vec::new());
+        let count: usize = items.iter().map(|item| item.plans.len()).sum();
+        let (mut encoded, mut ages) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for item in &items {
             // Servers share no clock, so a priority is sent as an age. Each attempt adds the time
             // since this moment.
@@ -230,11 +230,17 @@ impl BatchSender for Sender {
             deadline: Some(deadline),
             locks: batch_leader.locks,
         };
+        // One caller is watched at a time: while that one waits, the others make no difference.
+        let departures = async {
+            for item in &mut items {
+                item.done.closed().await;
+            }
+        };
         let answer = tokio::select! {
             biased;
             // All callers are gone. If the request has a number already, the session uses that up
             // with an empty request.
-            _ = join_all(items.iter_mut().map(|item| item.done.closed())) => return,
+            () = departures => return,
             answer = self.request(batch_leader.shard, payload, deadline) => answer,
         };
         let (mut report, failure) = match answer {
