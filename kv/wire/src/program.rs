@@ -9,7 +9,7 @@ use crate::op::Op;
 use bytes::Bytes;
 use ctrler_client::users::Grant;
 use kv_redis::Reply;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use world::codec::decode_start;
@@ -21,6 +21,7 @@ pub struct EncodedProgram<'a> {
     pub grants: Option<BTreeSet<Grant>>,
     /// The feature level that determines how the commands of the program's scripts behave.
     pub level: u32,
+    #[serde(borrow)]
     pub steps: Vec<EncodedStep<'a>>,
 }
 
@@ -45,11 +46,13 @@ pub enum EncodedStep<'a> {
     /// A script or a function.
     Script {
         /// The digest of the source.
-        digest: Cow<'a, str>,
+        digest: &'a str,
         /// The source. A long one is left out until the receiver asks for it.
-        source: Option<Bytes>,
+        #[serde(borrow)]
+        source: Option<Source<'a>>,
         /// The name of the function, if the source is a library.
-        function: Option<Cow<'a, str>>,
+        #[serde(borrow)]
+        function: Option<&'a str>,
         /// The script's `KEYS`.
         keys: Cow<'a, [Bytes]>,
         /// The script's `ARGV`.
@@ -61,6 +64,17 @@ pub enum EncodedStep<'a> {
         /// Whether the script may write.
         writes: bool,
     },
+}
+
+/// The source of a script. It is borrowed, because a receiver that knows the digest ignores it.
+#[derive(Deserialize)]
+pub struct Source<'a>(pub &'a [u8]);
+
+/// A derived implementation would write the source byte by byte.
+impl Serialize for Source<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
 }
 
 /// The code that a program runs first.
@@ -113,11 +127,19 @@ mod tests {
     }
 
     #[test]
+    fn a_source_is_encoded_like_owned_bytes_and_decoded_without_a_copy() {
+        let encoded = world::codec::encode(&Bytes::from_static(b"source"));
+        assert_eq!(world::codec::encode(&Source(b"source")), encoded);
+        let Source(decoded) = world::codec::try_decode(&encoded).expect("it is a source");
+        assert!(std::ptr::eq(decoded, &encoded[1..]));
+    }
+
+    #[test]
     fn the_start_of_a_program_names_its_first_script() {
         let script = || EncodedStep::Script {
-            digest: "digest".into(),
-            source: Some(Bytes::from_static(b"source")),
-            function: Some("name".into()),
+            digest: "digest",
+            source: Some(Source(b"source")),
+            function: Some("name"),
             keys: vec![Bytes::from_static(b"key")].into(),
             args: Vec::new().into(),
             seed: 7,

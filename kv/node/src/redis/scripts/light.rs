@@ -15,14 +15,14 @@ use kv_redis::Keyspace;
 use kv_script::{Code, Invocation};
 use kv_thresholds::Threshold;
 use kv_wire::api::Op;
-use kv_wire::program::{EncodedProgram, EncodedStep};
+use kv_wire::program::{EncodedProgram, EncodedStep, Source};
 use kv_wire::txn::workspace::Workspace;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, now};
-use world::codec::{decode, encode};
+use world::codec::{encode, try_decode};
 use world::sync::lock;
 
 /// No further program of a batch begins after this long.
@@ -41,10 +41,10 @@ pub(super) fn encode_program(program: &Program, with_source: bool) -> Bytes {
             } => {
                 let Code { digest, source, .. } = &*invocation.code;
                 EncodedStep::Script {
-                    digest: digest.into(),
+                    digest: digest.as_str(),
                     source: (with_source || source.len() <= Threshold::ShortSource.get())
-                        .then(|| source.clone()),
-                    function: invocation.function.as_deref().map(Cow::from),
+                        .then_some(Source(&source[..])),
+                    function: invocation.function.as_deref(),
                     keys: Cow::from(&invocation.keys),
                     args: Cow::from(&invocation.args),
                     seed: invocation.seed,
@@ -79,7 +79,7 @@ impl Default for LightRunner {
 }
 
 impl LightRunner {
-    fn code(&self, digest: &str, source: Option<Bytes>, is_library: bool) -> Option<Arc<Code>> {
+    fn code(&self, digest: &str, source: Option<&[u8]>, is_library: bool) -> Option<Arc<Code>> {
         let (known, bytes) = &mut *lock(&self.sources);
         if let Some(code) = known
             .get(digest)
@@ -90,9 +90,9 @@ impl LightRunner {
         let source = source.filter(|source| source.len() <= MAX_SOURCE)?;
         let code = Arc::new(
             if is_library {
-                Code::library(&source)
+                Code::library(source)
             } else {
-                Code::script(&source)
+                Code::script(source)
             }
             .ok()?,
         );
@@ -109,7 +109,7 @@ impl LightRunner {
             grants,
             level,
             steps,
-        } = decode(encoded)?;
+        } = try_decode(encoded).ok()?;
         let step = |step: EncodedStep<'_>| {
             Some(match step {
                 EncodedStep::Op(op) => Step::Op(op.into_owned()),
@@ -124,9 +124,10 @@ impl LightRunner {
                     database,
                     writes,
                 } => {
+                    let source = source.map(|source| source.0);
                     let invocation = Invocation {
-                        code: self.code(&digest, source, function.is_some())?,
-                        function: function.map(Cow::into_owned),
+                        code: self.code(digest, source, function.is_some())?,
+                        function: function.map(str::to_owned),
                         keys: keys.into_owned(),
                         args: args.into_owned(),
                         seed,

@@ -13,7 +13,7 @@ use raft::measure::{Kind, Operation, Stopwatch};
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::unix_ms;
-use world::codec::decode;
+use world::codec::try_decode;
 
 /// Runs the programs of other servers.
 pub(crate) trait Runner: Send + Sync {
@@ -34,7 +34,7 @@ pub(super) fn has_only_programs(query: &Query) -> bool {
 /// to a client. The servers and `kvctl` act on the answers to other queries.
 pub(super) fn may_lease(query: &Query) -> bool {
     let only_reads =
-        |program: &Bytes| decode::<EncodedProgram<'_>>(program).is_some_and(|it| it.only_reads());
+        |program: &Bytes| try_decode::<EncodedProgram<'_>>(program).is_ok_and(|it| it.only_reads());
     let is_for_a_client = |question: &Question| match question {
         Question::Read(..) => true,
         // On a stale state a write may seem needless, and be acknowledged without an entry.
