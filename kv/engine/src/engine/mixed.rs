@@ -26,6 +26,7 @@ use kv_wire::step::{AtomicWrite, Share, WriteResult, lone_read};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
+use world::clock::now;
 
 /// The requests, one after the other, of a read or a write whose keys are in several groups, and at
 /// most those of consecutive reads.
@@ -35,6 +36,8 @@ const REQUESTS_ACROSS: usize = 2;
 pub struct Mixed {
     commands: Vec<AtomicWrite>,
     way: Way,
+    /// The number of commands with which their pipeline counts in the load of spread pipelines.
+    counted: usize,
 }
 
 /// How [`Mixed`] commands are executed.
@@ -146,7 +149,7 @@ impl Context<'_> {
             Some((count, step_deadline)) => (count, Way::Transaction(step_deadline)),
             None => {
                 let commit_time = self.engine.cluster.least_commit_time();
-                let is_crowded = self.engine.spread.load.is_crowded(share, commit_time);
+                let is_crowded = (self.engine.spread.load).is_crowded(share, commit_time, now());
                 let runs = self.for_entries(&located, is_crowded || feigns_crowd);
                 let count = runs.last()?.commands.end;
                 (count, Way::Entries(runs))
@@ -158,6 +161,7 @@ impl Context<'_> {
         Some(Mixed {
             commands: owned.collect(),
             way,
+            counted: share.commands(),
         })
     }
 
@@ -222,7 +226,7 @@ impl Context<'_> {
         }
         let gains = self.caller.port == Port::Proxy
             && commands.iter().any(|command| command.kind != Kind::Read)
-            && (load.favours_transaction(requests, self.engine.cluster.least_commit_time())
+            && (load.favours_transaction(requests, self.engine.cluster.least_commit_time(), now())
                 || requests > 1 && world::perhaps!("write: a short pipeline counts as spread"));
         let step_deadline = gains
             .then(|| self.step_deadline(WaitTarget::AllGroups))?
@@ -301,10 +305,16 @@ impl Work for Mixed {
     type Done = Progress;
 
     async fn execute(self, context: Context<'_>) -> Progress {
-        let Mixed { commands, way } = self;
-        match way {
+        let Mixed {
+            commands,
+            way,
+            counted,
+        } = self;
+        let progress = match way {
             Way::Entries(runs) => context.mix_in_entries(commands, &runs).await,
             Way::Transaction(deadline) => context.mix_in_transaction(commands, &deadline).await,
-        }
+        };
+        context.engine.spread.load.note_end(counted, now());
+        progress
     }
 }
