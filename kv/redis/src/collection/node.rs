@@ -56,6 +56,19 @@ pub(super) fn put_cell(node: &mut Buffer, text: &[u8], page: u64, count: u64) {
     }
 }
 
+/// Takes what follows the header of a cell: its text, its page and its count.
+#[inline(always)]
+fn take_body<'a>(header: u64, rest: &mut &'a [u8]) -> Option<(&'a [u8], u64, u64)> {
+    let all: &'a [u8] = rest;
+    let (text, behind) = all.split_at_checked((header / 2) as usize)?;
+    *rest = behind;
+    let (page, count) = match header % 2 {
+        0 => (0, 0),
+        _ => take_counts(rest)?,
+    };
+    Some((text, page, count))
+}
+
 /// The cells of a node. They end before one that is malformed.
 pub(super) fn cells(node: &[u8]) -> Cells<'_> {
     Cells(node)
@@ -70,11 +83,7 @@ impl<'a> Iterator for Cells<'a> {
     fn next(&mut self) -> Option<Cell<'a>> {
         let mut rest = self.0;
         let header = take_number(&mut rest)?;
-        let (text, mut rest) = rest.split_at_checked((header / 2) as usize)?;
-        let (page, count) = match header % 2 {
-            0 => (0, 0),
-            _ => take_counts(&mut rest)?,
-        };
+        let (text, page, count) = take_body(header, &mut rest)?;
         let (raw, rest) = self.0.split_at_checked(self.0.len() - rest.len())?;
         self.0 = rest;
         Some(Cell {
@@ -96,6 +105,26 @@ pub(super) struct Place {
 }
 
 impl Place {
+    /// Where a search for a text that begins with the big-endian `word` can start: at the beginning
+    /// of the node, or at a cell whose text is less, as are those of all cells before it.
+    ///
+    /// It compares eight bytes even of a shorter text. The bytes behind such a text can only make
+    /// it seem greater, so they can only make the search start earlier.
+    #[inline(never)]
+    pub(super) fn near(node: &[u8], height: u64, word: u64) -> Place {
+        let (mut last, mut next, mut rest) = (Place::default(), Place::default(), node);
+        while let Some(header) = take_number(&mut rest)
+            && let Some(&first) = rest.first_chunk::<8>()
+            && u64::from_be_bytes(first) < word
+            && let Some((_, _, count)) = take_body(header, &mut rest)
+        {
+            last = next;
+            next.offset = node.len() - rest.len();
+            next.items += if height == 0 { 1 } else { count };
+        }
+        last
+    }
+
     /// The place behind the cell that begins here.
     #[inline(always)]
     fn behind(self, cell: Cell<'_>, height: u64) -> Place {
@@ -134,5 +163,28 @@ impl Place {
             self = behind;
         }
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_starts_at_the_last_cell_below_its_word() {
+        for (height, count) in [(0, 0), (1, 3)] {
+            let mut node = Buffer::new();
+            for text in [b"aaaaaa", b"bbbbbb", b"cccccc", b"dddddd"] {
+                put_cell(&mut node, text, 7, count);
+            }
+            let start = |word: &[u8; 8]| {
+                let place = Place::near(&node, height, u64::from_be_bytes(*word));
+                (place.offset, place.items)
+            };
+            let (bytes, items) = (node.len() / 4, count.max(1));
+            assert_eq!(start(b"aaaaaa\0\0"), (0, 0));
+            assert_eq!(start(b"cccccc\0\0"), (bytes, items));
+            assert_eq!(start(b"cccccd\0\0"), (2 * bytes, 2 * items));
+        }
     }
 }

@@ -57,34 +57,13 @@ fn begins(all: &[u8], part: &[u8]) -> bool {
 }
 
 /// The first eight bytes as a number, with zeros for those that are missing.
-#[inline(always)]
 fn first_word(bytes: &[u8]) -> u64 {
-    match (bytes.first_chunk(), bytes.first_chunk::<HASH>()) {
-        (Some(word), _) => u64::from_be_bytes(*word),
-        (None, Some(&[a, b, c, d, e, f])) if bytes.len() == HASH => {
-            let (high, low) = (u32::from_be_bytes([a, b, c, d]), u16::from_be_bytes([e, f]));
-            u64::from(high) << 32 | u64::from(low) << 16
-        }
-        _ => (bytes
-            .iter()
-            .zip(1..)
-            .map(|(byte, n)| u64::from(*byte) << (64 - 8 * n)))
-        .sum(),
+    match bytes.first_chunk() {
+        Some(word) => u64::from_be_bytes(*word),
+        None => (bytes.iter().zip(1..))
+            .map(|(byte, n)| u64::from(*byte) << (64 - 8 * n))
+            .sum(),
     }
-}
-
-/// The place of the last of the first cells whose texts are below a [`first_word`], or else the
-/// beginning of the node.
-#[inline(never)]
-fn last_below_word(node: &[u8], height: u64, word: u64) -> Place {
-    let mut last = Place::default();
-    for (place, cell) in last.cells(node, height) {
-        if first_word(cell.text) >= word {
-            break;
-        }
-        last = place;
-    }
-    last
 }
 
 impl Tree<'_> {
@@ -172,7 +151,7 @@ impl Tree<'_> {
     ) -> CommandResult<Option<(Place, Cell<'n>)>> {
         // No text is cut within the prefix, so one that is less there has an item that is less.
         let word = first_word(&probe[..probe.len().min(self.prefix)]);
-        let near = last_below_word(node, height, word);
+        let near = Place::near(node, height, word);
         let (mut below, mut unsure) = (None, Vec::new());
         for (place, cell) in near.cells(node, height) {
             let is_cut = cell.count > 0 && cell.text.len() >= self.prefix;
