@@ -11,6 +11,15 @@ use std::collections::BTreeMap;
 pub const ROW_WORK: u64 = 4 << 10;
 /// Pages that are looked up one after the other. Most commands use no more.
 const FEW: usize = 8;
+/// Bytes of a line of the processor's cache.
+const CACHE_LINE: usize = 64;
+
+/// Brings a page into the processor's cache. These waits for memory overlap, unlike those of a
+/// search, which learns where a cell begins from the one before it.
+fn warm(page: &[u8]) {
+    let lines = page.iter().step_by(CACHE_LINE);
+    std::hint::black_box(lines.fold(0u8, |all, byte| all ^ byte));
+}
 
 pub(super) struct Pages<'a> {
     pub(super) db: &'a dyn Db,
@@ -116,6 +125,7 @@ impl<'a> Pages<'a> {
                 let Some(page) = self.db.page(&self.key, number)? else {
                     return Ok(None);
                 };
+                warm(&page);
                 self.db.spend(ROW_WORK + 4 * page.len() as u64)?;
                 state.add(number).stored = Some(page.clone());
                 Some(page)
