@@ -10,7 +10,7 @@
 //! store has [removed](expire_fields) it.
 
 use super::Collection;
-use super::codec::{Buffer, Reader, joined, put_bytes};
+use super::codec::{Buffer, Reader, joined, put_bytes, take_counts, take_number};
 use super::db::{CommandResult, Db, for_each, writing};
 use super::table::Pair;
 use super::tree::Item;
@@ -34,13 +34,14 @@ impl Lifetimes {
         if kind != Kind::Hash {
             return None;
         }
-        let mut reader = Reader(head);
-        reader.count().and(reader.count()).ok()?;
+        let mut rest = head;
+        take_counts(&mut rest)?;
         for _tree in 0..2 {
-            reader.count().and(reader.count()).ok()?;
-            reader.bytes().ok()?;
+            take_counts(&mut rest)?;
+            let root = take_number(&mut rest)?;
+            rest = rest.get(root as usize..)?;
         }
-        let ([first, end], []) = reader.0.as_chunks() else {
+        let ([first, end], []) = rest.as_chunks() else {
             return None;
         };
         Some(Lifetimes {
