@@ -75,14 +75,17 @@ pub fn lowest_shard(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> 
     if shards == 0 {
         return Err("the cluster has no shards".into());
     }
-    let mut key_shards = ops
-        .iter()
-        .flat_map(Op::key_list)
-        .map(|key| slot::shard(key, shards));
-    let first = key_shards.next().ok_or("the batch is empty")?;
-    Ok(key_shards.fold((first, true), |(lowest, is_only), shard| {
-        (lowest.min(shard), is_only && shard == lowest)
-    }))
+    let (mut lowest, mut highest) = (ShardId::MAX, ShardId::MIN);
+    for op in ops {
+        for key in op.key_list().iter() {
+            let shard = slot::shard(key, shards);
+            (lowest, highest) = (lowest.min(shard), highest.max(shard));
+        }
+    }
+    match lowest <= highest {
+        true => Ok((lowest, lowest == highest)),
+        false => Err("the batch is empty".into()),
+    }
 }
 
 /// Decodes a batch or another list, and fails above four times [`MAX_BATCH`]. Otherwise a frame
