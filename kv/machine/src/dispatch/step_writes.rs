@@ -88,10 +88,13 @@ impl KvMachine {
 
     /// [Warms](Rows::warm) the rows of the first shares, about as many as gain from being looked up
     /// together. Returns the number of those shares. `sets` begin with those of the first.
+    ///
+    /// It also brings the operations into the cache. So it ends after some dozen writes even if
+    /// they have one key: further operations would be evicted before their turn.
     fn warm<'a>(&self, rows: &Rows, shares: &'a [Share], sets: &Sets<'a>) -> usize {
-        let (mut sets, mut count) = (sets.iter().copied(), 0);
+        let (mut sets, mut count, mut writes) = (sets.iter().copied(), 0, 0);
         let mut keys = SmallVec::<&'a [u8], MAX_RUN>::new();
-        while count < shares.len() && keys.len() < Rows::AT_ONCE / 2 {
+        while count < shares.len() && keys.len() < Rows::AT_ONCE / 2 && writes < Rows::AT_ONCE {
             let mut add = |key: &'a [u8]| {
                 if keys.len() < MAX_RUN && keys.last() != Some(&key) {
                     keys.push(key);
@@ -112,6 +115,7 @@ impl KvMachine {
             for key in shares[count].effects().into_iter().flat_map(Effects::keys) {
                 add(&key[..]);
             }
+            writes += shares[count].writes().len();
             count += 1;
         }
         rows.warm(
