@@ -359,6 +359,7 @@ impl Read {
         match self {
             Read::Length(_)
             | Read::Exists(_)
+            | Read::Touch(_)
             | Read::Type(_)
             | Read::Remaining { .. }
             | Read::Deadline { .. }
@@ -396,6 +397,7 @@ impl Read {
             | Read::Refused { key, .. } => KeyList::from([key]),
             Read::GetAll(keys)
             | Read::Exists(keys)
+            | Read::Touch(keys)
             | Read::PfCount(keys)
             | Read::Versions(keys)
             | Read::Watch(keys) => keys.iter().collect(),
@@ -420,6 +422,7 @@ impl Read {
             Read::Words(words) => words.properties().level,
             Read::Sizes => Level(level::DATABASES),
             Read::Watch(_) => Level(level::ABSENT_VERSIONS),
+            Read::Touch(_) => Level(level::TOUCHES),
             _ => Level(level::BASELINE),
         }
     }
@@ -430,7 +433,7 @@ impl Read {
             Read::GetAll(keys) => strings::run_get_all(db, keys),
             Read::Length(key) => substrings::run_length(db, key),
             Read::GetRange(key, start, end) => substrings::run_get_range(db, key, *start, *end),
-            Read::Exists(keys) => keys::run_exists(db, keys),
+            Read::Exists(keys) | Read::Touch(keys) => keys::run_exists(db, keys),
             Read::Type(key) => keys::run_type(db, key),
             Read::Remaining { key, seconds } => expiry::run_remaining(db, key, *seconds),
             Read::Deadline { key, seconds } => expiry::run_moment(db, key, *seconds),

@@ -131,3 +131,5 @@ pub const REPEATED_DEADLINES: u32 = 6;
 pub const SHORT_CURSORS: u32 = 6;
 /// The new owner of a shard has several requests for rows under way.
 pub const STREAMED_MOVES: u32 = 6;
+/// `TOUCH` has a read of its own, which counts as a use of its keys for eviction.
+pub const TOUCHES: u32 = 6;

@@ -34,6 +34,7 @@ impl Read {
                 .map(|_| Reply::error("The specified keys must contain string values"))),
             GetAll(_)
             | Exists(_)
+            | Touch(_)
             | Type(_)
             | Remaining { .. }
             | Deadline { .. }

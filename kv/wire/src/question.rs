@@ -66,7 +66,9 @@ impl Question {
         let (adjacent, listed): (&[Bytes], _) = match self {
             Question::Read(_, read) | Question::VersionedRead(_, read) => match read {
                 Read::Get(key) => (std::slice::from_ref(key), KeyList::new()),
-                Read::GetAll(keys) | Read::Exists(keys) => (&keys[..], KeyList::new()),
+                Read::GetAll(keys) | Read::Exists(keys) | Read::Touch(keys) => {
+                    (&keys[..], KeyList::new())
+                }
                 read => (&[], read.key_list()),
             },
             Question::Versions(keys) => (&keys[..], KeyList::new()),

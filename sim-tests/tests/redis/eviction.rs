@@ -242,3 +242,31 @@ async fn a_read_under_locks_keeps_its_key() {
     })
     .await;
 }
+
+#[simulated::test]
+async fn touch_keeps_its_keys_and_exists_does_not() {
+    on(2, |_| async move {
+        let mut cache = proxy(1).await;
+        let limit = "config set maxmemory 100k maxmemory-policy allkeys-lru";
+        ask(&mut cache, limit).await;
+        sleep(Duration::from_secs(1)).await;
+        fill(&mut cache, 0..40).await;
+        let names = |keys: std::ops::Range<u32>| String::from_iter(keys.map(|n| format!(" k{n}")));
+        let singly = String::from_iter((0..10).map(|n| format!("touch k{n};")));
+        let inspections = String::from_iter((20..40).map(|n| format!("exists k{n};")));
+        for batch in 2..40 {
+            assert_eq!(pipe(&mut cache, &singly).await, vec![Reply::Integer(1); 10]);
+            let touched = ask(&mut cache, &format!("touch absent{}", names(10..20))).await;
+            assert_eq!(touched, Reply::Integer(10));
+            pipe(&mut cache, &inspections).await;
+            fill(&mut cache, 20 * batch..20 * batch + 20).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert!(size(&mut cache).await < 220);
+        let touched = ask(&mut cache, &format!("exists{}", names(0..20))).await;
+        assert_eq!(number(&touched), 20);
+        let inspected = ask(&mut cache, &format!("exists{}", names(20..40))).await;
+        assert!(number(&inspected) < 20);
+    })
+    .await;
+}

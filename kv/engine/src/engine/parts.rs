@@ -98,6 +98,7 @@ impl Context<'_> {
         let (keys, of_keys, mut whole): (_, fn(Vec<Bytes>) -> Read, _) = match read {
             Read::GetAll(keys) => return self.get_all(keys, each(keys), limit).await,
             Read::Exists(keys) => (keys, Read::Exists, Reply::Integer(0)),
+            Read::Touch(keys) => (keys, Read::Touch, Reply::Integer(0)),
             Read::Watch(keys) => (keys, Read::Watch, each(keys)),
             _ => return Err(Failure::CrossSlot),
         };

@@ -59,7 +59,11 @@ impl Read<'_> {
             let keys = self.read.key_list();
             let kind = match self.read {
                 kv_redis::Read::Watch(_) => Kind::Versions,
-                kv_redis::Read::GetAll(_) | kv_redis::Read::Exists(_) if keys.len() > 1 => {
+                kv_redis::Read::GetAll(_)
+                | kv_redis::Read::Exists(_)
+                | kv_redis::Read::Touch(_)
+                    if keys.len() > 1 =>
+                {
                     Kind::DivisibleRead
                 }
                 _ => Kind::Read,

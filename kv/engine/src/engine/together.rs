@@ -10,8 +10,8 @@
 //! | the *middle* | replies, and the versions of their keys | the versions again | at *T* |
 //! | the *tail*: the last reads that are all of one group | | replies | after *T* |
 //!
-//! Only the replies up to the first read without a valid one count. An `MGET` or an `EXISTS` of
-//! several groups is always in the middle, and is *divided* into one part for each of them.
+//! Only the replies up to the first read without a valid one count. An `MGET`, `EXISTS` or
+//! `TOUCH` of several groups is always in the middle, and is *divided* into one part for each.
 //!
 //! # Why this is linearizable
 //!
@@ -138,7 +138,7 @@ impl SnapshotPlan {
             push(key_groups[0], shard, read, key_groups.len(), Places::new());
             return true;
         }
-        let (Read::GetAll(keys) | Read::Exists(keys)) = &read else {
+        let (Read::GetAll(keys) | Read::Exists(keys) | Read::Touch(keys)) = &read else {
             return false;
         };
         if context.has_leader_hint(keys) {
@@ -154,6 +154,7 @@ impl SnapshotPlan {
             let (shard, count) = (slot::shard(first, shards), own.len());
             match read {
                 Read::GetAll(_) => push(group, shard, Read::GetAll(own), count, places),
+                Read::Touch(_) => push(group, shard, Read::Touch(own), count, Places::new()),
                 _ => push(group, shard, Read::Exists(own), count, Places::new()),
             }
         }

@@ -244,3 +244,39 @@ pub(super) fn effects_with_a_delta() -> Command {
 fn golden_deltas() {
     has(delta(), "04 00 01 01 00 c801 02 000064 01ff6563 00 00");
 }
+
+fn touch() -> kv_redis::Op {
+    kv_redis::Op::Read(kv_redis::Read::Touch(vec!["k".into()]))
+}
+
+pub(super) fn write_with_a_touch() -> Command {
+    Command::Write {
+        shard: 0,
+        seq: Seq {
+            session: 1,
+            seq: 1,
+            acked: 0,
+        },
+        ops: vec![Op::Redis(touch())],
+    }
+}
+
+#[test]
+fn golden_touches() {
+    has_both_ways(touch(), "0019 01 016b");
+}
+
+#[test]
+fn a_touch_travels_as_an_exists_below_level_6() {
+    let parsed = |name: &'static str, level| {
+        let request = [name, "k"].map(bytes::Bytes::from);
+        let row = kv_redis::table::resolve(&request).expect("a command");
+        let kv_redis::table::Action::Parse(parser) = row.action else {
+            panic!("{name} is no command on keys")
+        };
+        parser.parse_corrected(&request, kv_redis::parse::Clock { unix_ms: 0 }, level)
+    };
+    assert_eq!(parsed("TOUCH", 5), Ok(redis_op("exists k")));
+    assert_eq!(parsed("TOUCH", 6), Ok(touch()));
+    assert_eq!(parsed("EXISTS", 6), Ok(redis_op("exists k")));
+}

@@ -355,7 +355,7 @@ fn needs_values(op: &Op) -> bool {
         Op::Append { .. } | Op::CompareAndSet { .. } => true,
         // A `PUBLISH` claims its channel like a key, but reads no value.
         Op::Redis(op) if op.message().is_some() => false,
-        Op::Redis(kv_redis::Op::Read(read)) => !matches!(read, Read::Exists(_)),
+        Op::Redis(kv_redis::Op::Read(read)) => !matches!(read, Read::Exists(_) | Read::Touch(_)),
         Op::Redis(kv_redis::Op::Write(write)) => !matches!(
             write,
             Write::SetAll(_)

@@ -57,6 +57,7 @@ fn later_commands() -> Vec<Command> {
         Command::Clocks(readings),
         super::golden_level_6::pop_events(),
         super::golden_level_6::effects_with_a_delta(),
+        super::golden_level_6::write_with_a_touch(),
     ]
 }
 

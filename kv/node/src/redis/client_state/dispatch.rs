@@ -182,12 +182,8 @@ impl ClientState {
         request: &[Bytes],
         context: ParseContext,
     ) -> Result<kv_redis::Op, Reply> {
-        // Where a later feature level has fixed a command's result, `corrected` selects the fix if
-        // the cluster has that level. `for_client` adds the protocol, and a seed if the command
-        // draws random elements.
-        let op = parser
-            .parse(request, context.clock)?
-            .corrected(context.level);
+        let op = parser.parse_corrected(request, context.clock, context.level)?;
+        // `for_client` adds the protocol, and a seed if the command draws random elements.
         Ok(op.for_client(self.protocol, random_u64))
     }
 

@@ -19,4 +19,5 @@ pub mod op;
 
 // Rows, which turn requests into that.
 pub(crate) mod action;
+mod corrections;
 pub(crate) mod row;

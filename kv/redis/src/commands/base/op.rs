@@ -246,7 +246,7 @@ pub enum Read {
     Length(Bytes),
     /// `GETRANGE`, `SUBSTR`.
     GetRange(Bytes, i64, i64),
-    /// `EXISTS`, `TOUCH`: how many of the keys exist.
+    /// `EXISTS`, and `TOUCH` below level 6: how many of the keys exist.
     Exists(Vec<Bytes>),
     /// `TYPE`.
     Type(Bytes),
@@ -312,6 +312,8 @@ pub enum Read {
     Family(FamilyRead),
     /// A command on collections.
     Words(Words),
+    /// `TOUCH`: like [`Read::Exists`], but it counts as a use of the keys for eviction. Level 6.
+    Touch(Vec<Bytes>),
 }
 
 /// A command on keys.
