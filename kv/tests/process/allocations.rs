@@ -104,6 +104,7 @@ const CASES: &[Case] = &[
     case("SET key-# VALUE", "+OK\r\n", 3.0).pipelined().long(),
     case("GET key-#", "$256\r\nVALUE\r\n", 3.0).pipelined().long(),
     case("SET token-# VALUE EX 600", "+OK\r\n", 40.0),
+    case("GET token-#", "$256\r\nVALUE\r\n", 4.0).pipelined().keys(CONNECTIONS).long(),
     case("INCR visits-# ; EXPIRE visits-# 600", ":", 60.0),
     case("MGET m? m? m? m? m? m? m? m? m? m?", "*10\r\n$256\r\nVALUE\r\n", 60.0)
         .keys(1).filled("MSET", LARGE, "m? VALUE").bytes(16_000.0),
