@@ -9,6 +9,8 @@ use std::ops::Range;
 
 /// The capacity, in words, that an idle connection keeps.
 const IDLE_WORDS: usize = 8;
+/// The most words, and the most commands, for which a burst has room before they arrive.
+const MOST_EXPECTED: usize = 256;
 
 /// The words of a request that a burst gives back, and what the burst has tried. Without a
 /// [`PriorAttempt`], the request may join the next burst.
@@ -22,6 +24,11 @@ pub(super) struct Requests {
     commands: Vec<(&'static Command, Range<usize>)>,
     /// Bytes of memory that the words take.
     pub(super) bytes: usize,
+    /// The words of the last burst that has freed its vectors. The next begins with room for as
+    /// many, since a client's pipelines tend to be alike.
+    expected_words: u16,
+    /// The same for its commands.
+    expected_commands: u16,
 }
 
 impl Requests {
@@ -32,6 +39,10 @@ impl Requests {
     /// Adds a request, and moves its words out of `words`. They take `bytes` of memory.
     pub(super) fn push(&mut self, command: &'static Command, words: &mut Vec<Bytes>, bytes: usize) {
         let first = self.words.len();
+        if first == 0 {
+            self.words.reserve(self.expected_words.into());
+            self.commands.reserve(self.expected_commands.into());
+        }
         self.words.append(words);
         self.commands.push((command, first..self.words.len()));
         self.bytes += bytes;
@@ -79,7 +90,11 @@ impl Requests {
 
     pub(super) fn clear(&mut self) {
         if self.words.capacity() > IDLE_WORDS {
-            *self = Requests::default();
+            *self = Requests {
+                expected_words: self.words.len().min(MOST_EXPECTED) as u16,
+                expected_commands: self.commands.len().min(MOST_EXPECTED) as u16,
+                ..Requests::default()
+            };
         }
         self.words.clear();
         self.commands.clear();
