@@ -103,28 +103,28 @@ const CASES: &[Case] = &[
     case("GET key-#", "$256\r\nVALUE\r\n", 8.0).long(),
     case("SET key-# VALUE", "+OK\r\n", 3.0).pipelined().long(),
     case("GET key-#", "$256\r\nVALUE\r\n", 3.0).pipelined().long(),
-    case("SET token-# VALUE EX 600", "+OK\r\n", 40.0),
-    case("GET token-#", "$256\r\nVALUE\r\n", 4.0).pipelined().keys(CONNECTIONS).long(),
-    case("INCR visits-# ; EXPIRE visits-# 600", ":", 60.0),
-    case("MGET m? m? m? m? m? m? m? m? m? m?", "*10\r\n$256\r\nVALUE\r\n", 60.0)
-        .keys(1).filled("MSET", LARGE, "m? VALUE").bytes(16_000.0),
-    case("HSET account-# name VALUE", ":", 40.0),
-    case("HSET owners item-? ?", ":0\r\n", 40.0)
-        .pipelined().keys(1).filled("HSET owners", LARGE, "item-? ada").bytes(16_000.0),
-    case("HGETALL profile-#", "*16\r\n", 40.0)
-        .keys(CONNECTIONS).filled("HSET profile-#", 8, "field-? VALUE").bytes(16_000.0),
-    case("SADD likes-# user-?", ":", 40.0).pipelined(),
-    case("ZADD scores ? player-?", ":0\r\n", 80.0)
-        .pipelined().keys(1).filled("ZADD scores", LARGE, "? player-?").bytes(32_000.0),
-    case("LPUSH mails-# VALUE ; RPOP mails-#", ":", 60.0).keys(8),
-    case("LRANGE timeline-# 0 99", "*100\r\n", 40.0)
-        .keys(1).filled("RPUSH timeline-#", LARGE, "message-?").bytes(32_000.0),
-    case("XADD events-# MAXLEN ~ 100 * event VALUE", "$", 60.0).keys(8),
-    // So many elements make the encoding dense.
-    case("PFADD visitors-# new-?", ":", 40.0)
-        .keys(8).filled("PFADD visitors-#", LARGE / 2, "old-?").bytes(16_000.0),
-    case("MULTI ; INCR {#}edits ; SET {#}editor ada ; EXEC", "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n", 80.0),
-    case("EVAL LIMITER 1 calls-#", ":", 150.0),
+    case("SET token-# VALUE EX 600", "+OK\r\n", 15.0),
+    case("GET token-#", "$256\r\nVALUE\r\n", 2.5).pipelined().keys(CONNECTIONS).long(),
+    case("INCR visits-# ; EXPIRE visits-# 600", ":", 21.0),
+    case("MGET m? m? m? m? m? m? m? m? m? m?", "*10\r\n$256\r\nVALUE\r\n", 25.0)
+        .keys(1).filled("MSET", LARGE, "m? VALUE").bytes(9_000.0),
+    case("HSET account-# name VALUE", ":", 19.0),
+    case("HSET owners item-? ?", ":0\r\n", 15.0)
+        .pipelined().keys(1).filled("HSET owners", LARGE, "item-? ada").bytes(4_200.0),
+    case("HGETALL profile-#", "*16\r\n", 23.0)
+        .keys(CONNECTIONS).filled("HSET profile-#", 8, "field-? VALUE").bytes(10_000.0),
+    case("SADD likes-# user-?", ":", 13.0).pipelined(),
+    case("ZADD scores ? player-?", ":0\r\n", 32.0)
+        .pipelined().keys(1).filled("ZADD scores", LARGE, "? player-?").bytes(11_500.0),
+    case("LPUSH mails-# VALUE ; RPOP mails-#", ":", 32.0).keys(8),
+    case("LRANGE timeline-# 0 99", "*100\r\n", 13.0)
+        .keys(1).filled("RPUSH timeline-#", LARGE, "message-?").bytes(12_000.0),
+    case("XADD events-# MAXLEN ~ 100 * event VALUE", "$", 25.0).keys(8),
+    // So many elements make the encoding dense, which has 12 KiB.
+    case("PFADD visitors-# new-?", ":", 16.0)
+        .keys(8).filled("PFADD visitors-#", LARGE / 2, "old-?").bytes(25_000.0),
+    case("MULTI ; INCR {#}edits ; SET {#}editor ada ; EXEC", "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n", 23.0),
+    case("EVAL LIMITER 1 calls-#", ":", 78.0),
 ];
 
 /// The bytes that this process has allocated and not freed.
