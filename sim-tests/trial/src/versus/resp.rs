@@ -211,7 +211,12 @@ pub async fn fill(port: u16, data: Data) -> Result<(), String> {
 pub async fn run(load: &Load, target: Target, time: Duration) -> Result<Turn, String> {
     let mut subscribers = JoinSet::new();
     for text in [load.subscription; SUBSCRIBERS].into_iter().flatten() {
-        let mut client = Client::complete(text, load.data, target.clone()).await?;
+        // Redis refuses `WAITAOF` from a subscriber.
+        let target = Target {
+            awaits: false,
+            ..target.clone()
+        };
+        let mut client = Client::complete(text, load.data, target).await?;
         subscribers.spawn(client.connections.swap_remove(0).discard());
     }
     let mut clients = Vec::new();
