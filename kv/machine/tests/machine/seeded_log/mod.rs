@@ -1,12 +1,13 @@
-//! Tens of thousands of random writes do what they did in release 0.5.0, at feature level 5.
+//! Tens of thousands of random writes keep their effects at feature level 5, that of release 0.5.0.
 //!
 //! The [fixed log](super::fixed_log) has every command, mostly in an entry of its own. This log has
 //! what a busy group applies: many writes in one entry, often on the same key, on collections that
 //! grow and shrink, with writes that fail and entries that run out of work.
 //!
 //! `phases.txt` has the templates of the writes. `level-5.txt` has a line for each phase, and never
-//! changes. If a line differs in `entries`, a command is parsed or encoded in another way. If it
-//! differs in `effects`, an entry does something else, which needs a new level: see
+//! changes. It was recorded not by the release, but by a later build that passes the fixed log. If
+//! a line differs in `entries`, a command is parsed or encoded in another way. If it differs in
+//! `effects`, an entry does something else, which needs a new level: see
 //! `kv/docs/adding-a-command.md`. The test leaves its own lines in the directory `tmp` of the
 //! build.
 
@@ -107,7 +108,7 @@ fn apply(phases: &[Phase], pass: &Pass) -> Vec<String> {
 }
 
 #[test]
-fn random_entries_do_what_they_did_in_the_release() {
+fn random_entries_do_what_was_recorded() {
     let mut groups: Vec<Vec<String>> = Vec::new();
     for family in phases().chunk_by(|one, next| one.family == next.family) {
         groups.extend(PASSES.iter().map(|pass| apply(family, pass)));
