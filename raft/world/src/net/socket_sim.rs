@@ -68,7 +68,7 @@ struct Pair {
     /// Both ends exist.
     complete: bool,
     /// How many sockets have joined as the second end.
-    joined: usize,
+    joined: u32,
     /// By the end that writes.
     directions: [Direction; 2],
 }
@@ -85,7 +85,7 @@ impl Pair {
 
     /// Adds the second end, forgets what an earlier one has read and written, and returns the new
     /// end's number.
-    fn join(&mut self) -> usize {
+    fn join(&mut self) -> u32 {
         let [there, back] = &mut self.directions;
         there.unread = there.written;
         *back = Direction {
@@ -159,7 +159,7 @@ pub struct Socket {
     /// Its number in the pair.
     end: usize,
     /// The pair's count of second ends when this one joined. 0 for a first end.
-    joined_as: usize,
+    joined_as: u32,
     /// Bytes were written that madsim has not sent yet.
     unflushed: bool,
     /// Wakes the reader when the next bytes arrive.
@@ -181,7 +181,7 @@ impl Socket {
         Ok(Socket {
             stream,
             pair,
-            end: joined_as.min(1),
+            end: usize::from(joined_as > 0),
             joined_as,
             unflushed: false,
             arrival: None,
