@@ -94,6 +94,25 @@ async fn keys_of_one_group_get_what_the_others_leave_unused() {
 }
 
 #[simulated::test]
+async fn a_group_gives_up_the_room_of_the_shards_that_have_left_it() {
+    on(2, |cluster| async move {
+        let mut cache = proxy(1).await;
+        gather_in(&cluster, 1).await;
+        let limit = "config set maxmemory 100k maxmemory-policy allkeys-lru";
+        assert_eq!(ask(&mut cache, limit).await, Reply::ok());
+        sleep(Duration::from_secs(1)).await;
+        cluster.join(&[2]).await;
+        cluster.wait_settled().await;
+        fill(&mut cache, 0..600).await;
+        sleep(Duration::from_secs(1)).await;
+        // A key weighs 466 bytes at least.
+        let kept = size(&mut cache).await;
+        assert!((100..=100_000 / 466).contains(&kept), "{kept}");
+    })
+    .await;
+}
+
+#[simulated::test]
 async fn a_read_at_a_follower_keeps_its_key() {
     on(1, |cluster| async move {
         let follower = redis_address(RedisPort::Cluster, 1, cluster.leader(1).await % 3 + 1);

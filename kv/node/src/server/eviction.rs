@@ -15,6 +15,7 @@ use kv_machine::query::{Chosen, Query};
 use kv_redis::database::COUNT;
 use kv_wire::feed::{Call, FeedReply, FeedRequest};
 use raft::Replica;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -121,10 +122,14 @@ async fn survey(service: &KvService, client: &Cluster, elsewhere: &Sizes) -> Inf
                 break;
             };
             groups = config.groups.len().max(1) as u32;
-            let others = (0..)
-                .zip(&config.shards)
-                .filter(|(_, owner)| **owner != Some(service.group));
-            let request = FeedRequest::new(Call::Limit(database), others.map(|(shard, _)| shard));
+            // The client's configuration cannot tell which shards are elsewhere: it is renewed only
+            // when a request fails, and none is sent for a shard that seems to be here.
+            let own = inspect::<BTreeMap<u32, u64>>(&service.replica, Query::RowBytes);
+            let Some(own) = own.await else {
+                break;
+            };
+            let others = (0..config.shards.len() as u32).filter(|shard| !own.contains_key(shard));
+            let request = FeedRequest::new(Call::Limit(database), others);
             let size = |reply| match reply {
                 FeedReply::Limit(_, bytes) => bytes,
                 _ => 0,
