@@ -105,6 +105,8 @@ pub const SEARCH_INDEXES: u32 = 5;
 
 /// A key that a script has found absent only has to be absent when its effects are committed.
 pub const ANY_ABSENCES: u32 = 6;
+/// `XINFO GROUPS` and the summary of `XPENDING` do not read every consumer.
+pub const COUNTED_CONSUMERS: u32 = 6;
 /// Long values that a write reads or makes count against the further writes of its entry.
 pub const COUNTED_COPIES: u32 = 6;
 /// The effects of scripts have the differences from stored values in place of whole ones.

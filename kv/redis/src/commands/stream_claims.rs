@@ -8,11 +8,11 @@ use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::base::sent::Attempt;
-use super::stream_groups::{end_dry_run, no_key_or_group, see_consumer, text};
+use super::stream_groups::{counted_consumers, end_dry_run, no_key_or_group, see_consumer, text};
 use super::streams::{bound, interval, open, parse_id, shown, shown_id};
 use crate::Reply;
 use crate::collection::stream::{ALL, Group, Id, Pending, Stream};
-use crate::level::CORRECTED_STREAMS;
+use crate::level::{CORRECTED_STREAMS, COUNTED_CONSUMERS};
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .revised(Level(3), claim, &[Revision::corrected(claim)]),
     command("xpending", -3, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "Describe the pending entries of a group")
         .like("78: X g|h; ~: X g|h - + 10 u?")
-        .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(3), pending),
+        .using(&["RO access"]).tips("nondeterministic_output").dated().revised(Level(3), pending, &[counted_consumers(pending)]),
 ];
 
 /// `XAUTOCLAIM` looks at this many pending entries for each that it is to claim.
@@ -107,10 +107,17 @@ fn summary(cx: &Cx) -> CommandResult<Reply> {
             })
             .map(|()| end)
     };
-    for (consumer, _) in stream.consumers(&name)? {
-        if let count @ 1.. = stream.pending_count(&name, Some(&consumer))? {
-            owners.push(bulks([consumer, count.to_string().into()]));
+    let counts = match cx.has_level(COUNTED_CONSUMERS) {
+        true => stream.owners(&name)?,
+        false => {
+            let count =
+                |(consumer, _)| Ok((stream.pending_count(&name, Some(&consumer))?, consumer));
+            let all = stream.consumers(&name)?.into_iter().map(count);
+            all.collect::<CommandResult<_>>()?
         }
+    };
+    for (count, consumer) in counts.into_iter().filter(|(count, _)| *count > 0) {
+        owners.push(bulks([consumer, count.to_string().into()]));
     }
     let owners = if owners.is_empty() {
         Reply::NullArray

@@ -3,13 +3,13 @@
 use super::base::action::Local;
 use super::base::arguments::{Options, integer};
 use super::base::context::{CommandResult, Cx, array, each, fail, int, is};
-use super::base::executor::Revision;
+use super::base::executor::{Function, Revision};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::stream_lags::Lags;
 use super::streams::{NODE, all_shown, bound, open, parse_id, shown, shown_id};
 use crate::collection::stream::{ALL, Group, Pending, Presence, Stream};
-use crate::level::CORRECTED_STREAMS;
+use crate::level::{CORRECTED_STREAMS, COUNTED_CONSUMERS};
 use crate::polls::SEEN_LATELY;
 use crate::{Reply, database};
 use bytes::Bytes;
@@ -52,7 +52,7 @@ const XINFO: &[Command] = &[
         .using(&["RO access"]).tips("nondeterministic_output").dated().revised(Level(3), consumers, &[Revision::corrected(consumers)]),
     command("xinfo|groups", 3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the groups")
         .like("8: X; 8: X")
-        .using(&["RO access"]).dated().revised(Level(3), groups, &[Revision::corrected(groups)]),
+        .using(&["RO access"]).dated().revised(Level(3), groups, &[Revision::corrected(groups), counted_consumers(groups)]),
     command("xinfo|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
         .local(Local::Help),
     command("xinfo|stream", -3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the stream")
@@ -294,15 +294,24 @@ fn progress(
     ])
 }
 
+/// It does not read every consumer. That lowers its work, on which a result in the log can depend.
+pub(super) const fn counted_consumers(run: Function) -> Revision {
+    Revision {
+        level: Level(COUNTED_CONSUMERS),
+        ..Revision::corrected(run)
+    }
+}
+
 fn groups(cx: &Cx) -> CommandResult<Reply> {
     let stream = existing(cx, NO_KEY)?;
     each(stream.groups()?, |group| {
+        let consumers = match cx.has_level(COUNTED_CONSUMERS) {
+            true => stream.consumer_count(&group.name)?,
+            false => stream.consumers(&group.name)?.len() as u64,
+        };
         let sizes = [
             ("name", Reply::Bulk(group.name.clone())),
-            (
-                "consumers",
-                Reply::count(stream.consumers(&group.name)?.len()),
-            ),
+            ("consumers", int(consumers)),
             ("pending", int(stream.pending_count(&group.name, None)?)),
         ];
         Ok(map(sizes.into_iter().chain(progress(cx, &stream, &group)?)))
@@ -420,6 +429,26 @@ mod tests {
             db,
             "xinfo consumers x g => [[name new pending 0 idle 5] [name old pending 1 idle 5]]",
         );
+    }
+
+    #[test]
+    fn consumers_are_counted_and_listed_alike_at_every_level() {
+        let db = &mut Memory::default();
+        check(
+            db,
+            "xgroup create x g 0 mkstream => OK; xgroup create x h 0 => OK",
+        );
+        for (id, consumer) in ["b", "idle", "aa", "b"].iter().enumerate() {
+            let id = id + 1;
+            let read =
+                format!("xreadgroup group g {consumer} streams x > => [[x [[{id}-0 [f v]]]]]");
+            check(db, &format!("xadd x {id} f v => {id}-0; {read}"));
+        }
+        let lines = "xpending x g => [3 1-0 4-0 [[aa 1] [b 2]]]; xinfo groups x => \
+            [[name g consumers 3 pending 3 last-delivered-id 4-0 entries-read 4 lag 0] \
+            [name h consumers 0 pending 0 last-delivered-id 0-0 entries-read nil lag 4]]";
+        check(db, &format!("xack x g 2 => 1; {lines}"));
+        check_corrected(db, lines);
     }
 
     #[test]
