@@ -273,6 +273,32 @@ async fn a_dropped_index_comes_back_at_once_for_a_minute_and_then_frees_its_spac
 }
 
 #[simulated::test]
+async fn only_the_indexes_that_were_dropped_last_are_kept() {
+    on(1, |cluster| async move {
+        let mut redis = proxy(1).await;
+        // The entries that it takes to create, search and drop an index.
+        let mut cycle = async |n: usize| {
+            let before = entries(&cluster).await;
+            let create = format!("ft.create i prefix 1 d{n}: schema t tag");
+            ask(
+                &mut redis,
+                &format!("{create};ft.search i *;ft.dropindex i"),
+            )
+            .await;
+            entries(&cluster).await - before
+        };
+        let began = now();
+        for n in 0..80 {
+            cycle(n).await;
+        }
+        sleep(Duration::from_secs(2)).await;
+        let (kept, gone) = (cycle(79).await, cycle(0).await);
+        assert!(kept < gone && began.elapsed() < Duration::from_secs(60));
+    })
+    .await;
+}
+
+#[simulated::test]
 async fn a_flush_of_database_0_drops_all_indexes() {
     on(2, |_| async move {
         let mut redis = proxy(1).await;

@@ -138,6 +138,11 @@ impl Searches {
         *lock(&self.definitions) = all;
     }
 
+    /// The number of the indexes that served shards have.
+    pub fn indexes(&self) -> usize {
+        lock(&self.definitions).len()
+    }
+
     /// Whether any index of a served shard covers a key.
     pub fn covers(&self, key: &[u8]) -> bool {
         lock(&self.definitions)

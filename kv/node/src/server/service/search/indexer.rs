@@ -22,6 +22,7 @@ use kv_machine::query::Query;
 use kv_search::messages::{Answer, IndexRequest, Task};
 use kv_search::{Definition, Entry, IndexId};
 use kv_thresholds::Threshold;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use world::clock::{Duration, Instant, now, sleep, timeout};
@@ -41,6 +42,9 @@ const REVIEW: Duration = Duration::from_secs(10);
 /// How long an index is still maintained after it has left the catalogue. Some libraries drop their
 /// index and create it again at each start, which then needs no backfill.
 const DROP_DELAY: Duration = Duration::from_secs(60);
+/// Most indexes that are kept for that time, because each slows writes down. The catalogue is also
+/// checked whenever so many further indexes are installed.
+const MAX_KEPT: usize = 16;
 
 /// Runs both tasks until the future is dropped. They change nothing on a member that does not lead.
 pub(in crate::server) async fn run(service: KvService, cluster: Cluster) -> Infallible {
@@ -161,7 +165,7 @@ async fn review_catalogue(service: &KvService, cluster: &Cluster) -> Infallible 
     // When each installed index was first found to be absent from the catalogue.
     let mut absent_since = BTreeMap::<IndexId, Instant>::new();
     loop {
-        sleep(REVIEW).await;
+        let _ = timeout(REVIEW, until_many_more_indexes(service)).await;
         install_missing(service, cluster).await;
         let mut installed = chores(service, None)
             .await
@@ -174,8 +178,14 @@ async fn review_catalogue(service: &KvService, cluster: &Cluster) -> Infallible 
             installed.retain(|id| !named.contains(id));
         }
         absent_since.retain(|id, _| installed.contains(id));
+        // An index that is absent for the first time may be one whose creation is under way.
+        let mut newest_first = Vec::from_iter(absent_since.iter().map(|(id, since)| (*since, *id)));
+        newest_first.sort_by_key(|(since, _)| Reverse(*since));
         for id in installed {
-            if absent_since.entry(id).or_insert_with(now).elapsed() >= DROP_DELAY {
+            absent_since.entry(id).or_insert_with(now);
+        }
+        for (newer, (since, id)) in newest_first.into_iter().enumerate() {
+            if newer >= MAX_KEPT || since.elapsed() >= DROP_DELAY {
                 // One `Drop` covers only some of the shards, so it is repeated until none is left.
                 while chores(service, None)
                     .await
@@ -184,6 +194,19 @@ async fn review_catalogue(service: &KvService, cluster: &Cluster) -> Infallible 
                 {}
             }
         }
+    }
+}
+
+/// Resolves when the group has [`MAX_KEPT`] more indexes than it has had at some time since.
+async fn until_many_more_indexes(service: &KvService) {
+    let (searches, mut fewest) = (service.shared.searches(), usize::MAX);
+    loop {
+        let (progress, indexes) = (searches.next_progress(), searches.indexes());
+        fewest = fewest.min(indexes);
+        if indexes >= fewest + MAX_KEPT {
+            return;
+        }
+        progress.await;
     }
 }
 
