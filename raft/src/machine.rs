@@ -1,6 +1,6 @@
 //! The interface between a replica and the state machine that it replicates.
 
-use crate::store::{Key, Rows, StoreError};
+use crate::store::{Rows, StoreError};
 use bytes::Bytes;
 
 /// Position of a command in the log, and the log time there.
@@ -64,11 +64,25 @@ pub trait Machine: Send + 'static {
         command: &[u8],
     ) -> Result<Bytes, StoreError>;
 
-    /// The keys of rows that a command will probably look up. Where the state is larger than the
-    /// system's cache, they are loaded side by side before it is applied. It is only a hint.
-    fn rows_of(&self, command: &[u8]) -> Vec<Key> {
+    /// Reads the rows that a command with this log time will probably need, and hands `note` the
+    /// result of each lookup. It must not change them. Where the state is larger than the system's
+    /// cache, those that were cold are loaded side by side, and it is called again. It is only a
+    /// hint.
+    fn look_ahead(
+        &self,
+        rows: &mut Rows,
+        time_ms: u64,
+        command: &[u8],
+        note: &mut dyn FnMut(Result<(), StoreError>),
+    ) {
+        let _ = (rows, time_ms, command, note);
+    }
+
+    /// Whether a command is a *chore*: one that a leader keeps proposing without any client. Chores
+    /// do not keep a replica from counting as idle. It is only a hint, and must be cheap.
+    fn is_chore(&self, command: &[u8]) -> bool {
         let _ = command;
-        Vec::new()
+        false
     }
 
     /// Answers a query from the current rows. `time_ms` is the log time of the last command applied

@@ -158,6 +158,31 @@ fn a_flipped_bit_anywhere_is_found() {
     });
 }
 
+#[test]
+fn a_flipped_bit_in_an_index_with_a_summary_is_found() {
+    block_on_test(async {
+        let sim = sim_disk("a", 1);
+        let mut store = open(&sim).await;
+        (0..500u16).for_each(|n| store.rows_mut().put(&n.to_be_bytes(), b"").unwrap());
+        step(&mut store);
+        store.close().await.unwrap();
+        let (sound, name) = (sim.image(), run(&sim));
+        let (length, mut found_later) = (sim.read(&name).unwrap().len() as u64, 0);
+        // The rows have 2 000 bytes.
+        for at in (2000..length).step_by(3) {
+            sim.restore(&sound);
+            assert!(sim.flip_bit(&name, at, at as u8 % 8));
+            if let Opened::Ready(store) = Store::open(&sim.disk(), options()).await.unwrap() {
+                let read = |n: u16| store.rows().get(&n.to_be_bytes());
+                assert!((0..500).all(|n| !matches!(read(n), Ok(None))), "byte {at}");
+                found_later += 1;
+            }
+            assert!(is_found(&sim).await, "byte {at}");
+        }
+        assert!(found_later > 200, "a start does not read the filter");
+    });
+}
+
 /// Both have valid checksums, for another place.
 #[test]
 fn a_block_of_another_offset_or_another_run_is_found() {

@@ -3,6 +3,7 @@
 use crate::store_common::*;
 use raft::store::{Shortage, Store, StoreOptions};
 use world::disk::SimDisk;
+use world::rng::Rng;
 use world::testing::block_on_test;
 
 const ROWS: u32 = 400;
@@ -148,6 +149,119 @@ fn compression_saves_disk_and_indexes_take_little_memory() {
         };
         let store = filled(&sim_disk("a", 1), options).await;
         assert!(store.bytes() < 100_000, "{}", store.bytes());
-        assert!((1..20_000).contains(&store.index_memory()));
+        assert!((1..20_000).contains(&store.measures().index_bytes.get()));
+    });
+}
+
+/// Flushes change rows behind a merge that splits a part, and ahead of it.
+#[test]
+fn flushes_go_on_between_the_steps_of_a_long_merge() {
+    for seed in seeds(6) {
+        block_on_test(async move {
+            let (sim, mut rng) = (sim_disk("a", seed), Rng::new(seed));
+            let one_part = StoreOptions {
+                part_bytes: 1 << 30,
+                ..eager()
+            };
+            filled(&sim, one_part).await.close().await.unwrap();
+            let long_steps = StoreOptions {
+                overlay_bytes: 100_000,
+                ..eager()
+            };
+            let mut store = open_with(&sim, long_steps).await;
+            let (whole, mut rows) = (state_files(&sim).remove(0), content(store.rows()));
+            let mut flushes = 0;
+            while state_files(&sim).contains(&whole) {
+                let before = sim.stats().bytes_written;
+                store.maybe_flush(false);
+                store.done().await.unwrap();
+                assert!(
+                    sim.stats().bytes_written - before < 300_000,
+                    "a job is bounded"
+                );
+                for _ in 0..5 {
+                    let key = (rng.below(ROWS.into()) as u32).to_be_bytes();
+                    let key = [&key[..], &[0][..rng.below(2) as usize]].concat();
+                    if rng.one_in(2) {
+                        store.rows_mut().delete(&key).unwrap();
+                        rows.remove(&key[..]);
+                    } else {
+                        store.rows_mut().put(&key, b"new").unwrap();
+                        rows.insert(key.into(), "new".into());
+                    }
+                }
+                step(&mut store);
+                flush(&mut store).await.unwrap();
+                flushes += 1;
+            }
+            assert!(flushes >= 5, "{flushes}");
+            assert_eq!(content(store.rows()), rows);
+            // Every merge checks the live bytes of its parts.
+            store.spare_room(Shortage::NearlyFull);
+            merge(&mut store).await.unwrap();
+            sim.power_fail();
+            let store = open(&sim).await;
+            assert_eq!(content(store.rows()), rows);
+            assert!(
+                rows.iter()
+                    .all(|(key, value)| store.rows().get(key).unwrap().as_ref() == Some(value))
+            );
+            assert!(is_tidy(&sim));
+        });
+    }
+}
+
+#[test]
+fn a_flush_takes_the_space_of_a_long_merge() {
+    block_on_test(async {
+        let sim = sim_disk("a", 1);
+        let one_part = StoreOptions {
+            part_bytes: 1 << 30,
+            ..eager()
+        };
+        filled(&sim, one_part).await.close().await.unwrap();
+        let mut store = open_with(&sim, eager()).await;
+        while sim.used() < store.bytes() + 500_000 {
+            store.maybe_flush(false);
+            store.done().await.unwrap();
+        }
+        leave(&sim, 50_000);
+        store.rows_mut().put(b"long", &[7; 200_000]).unwrap();
+        step(&mut store);
+        flush(&mut store).await.unwrap();
+        assert!(is_tidy(&sim));
+    });
+}
+
+#[test]
+fn markers_that_ranges_keep_passing_are_flushed_and_merged_away() {
+    block_on_test(async {
+        let sim = sim_disk("a", 1);
+        let roomy = StoreOptions {
+            overlay_bytes: 1 << 20,
+            ..eager()
+        };
+        let mut store = filled(&sim, roomy).await;
+        let short = || (0..100u8).map(|n| [0, 0, 0, 0, n]);
+        short().for_each(|key| store.rows_mut().put(&key, b"").unwrap());
+        step(&mut store);
+        flush(&mut store).await.unwrap();
+        short().for_each(|key| assert!(store.rows_mut().delete(&key).unwrap()));
+        step(&mut store);
+        // The number of files after so many further ranges, and the jobs that are due then.
+        let mut files_after = async |ranges| {
+            for _ in 0..ranges {
+                assert_eq!(
+                    store.rows().range(&[], &[], 2, usize::MAX).unwrap().len(),
+                    2
+                );
+            }
+            merge(&mut store).await.unwrap();
+            state_files(&sim).len()
+        };
+        let files = files_after(1).await;
+        assert_eq!(files_after(50).await, files + 1, "they are flushed");
+        assert_eq!(files_after(1).await, files + 1);
+        assert_eq!(files_after(5).await, files - 1, "their part is merged");
     });
 }

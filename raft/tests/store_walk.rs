@@ -15,8 +15,9 @@ use world::testing::block_on_test;
 fn walk_options() -> StoreOptions {
     StoreOptions {
         part_bytes: 2_000,
-        // Some runs get no filter.
+        // Each block has an index page, and few of those are in the cache.
         index_bytes: 1_500,
+        index_page_bytes: 8,
         merge_min_bytes: 9_000,
         compress: true,
         ..options()

@@ -2,7 +2,7 @@
 
 use super::sheet::Sheet;
 use crate::subject::Subject;
-use raft::measure::Measures;
+use raft::measure::{Measures, StoreMeasures};
 use raft::protocol::Role;
 use raft::replica::{Ailment, Follower, Held, ReplicaStatus};
 use raft::{Machine, Replica};
@@ -28,6 +28,9 @@ pub(super) fn add<M: Machine>(
     log(sheet, &status, measures);
     times(sheet, measures);
     disk(sheet, subject, &status, &held);
+    if let Some(store) = measures.store.get() {
+        data_files(sheet, store);
+    }
     sickness(sheet, replica.health().ailment);
     sheet
         .gauge(
@@ -147,13 +150,46 @@ fn times(sheet: &mut Sheet, measures: &Measures) {
         ),
         (
             "holdfast_flush_stall_duration_seconds",
-            "Applying nothing until a flush is complete.",
+            "Holding writes back, because flushes or merges are behind.",
             &measures.stalls,
         ),
     ];
     for (name, help, times) in others {
         sheet.histogram(name, help).times(&[], times.read());
     }
+}
+
+fn data_files(sheet: &mut Sheet, store: &StoreMeasures) {
+    sheet
+        .gauge("holdfast_data_files", "Files with the rows of the state.")
+        .whole(&[], store.runs.get());
+    sheet
+        .gauge(
+            "holdfast_merge_backlog_steps",
+            "Steps of merges that must run between two flushes.",
+        )
+        .whole(&[], store.merge_backlog.get());
+    sheet
+        .counter(
+            "holdfast_index_cache_lookups",
+            "Pages of indexes and filters that reads have needed.",
+        )
+        .whole(&[("result", "hit")], store.index_hits.get())
+        .whole(&[("result", "miss")], store.index_misses.get());
+    sheet
+        .gauge(
+            "holdfast_index_cache_bytes",
+            "Memory for the indexes and filters of the data files.",
+        )
+        .whole(&[("part", "used")], store.index_bytes.get())
+        .whole(&[("part", "limit")], store.index_limit.get());
+    sheet
+        .counter(
+            "holdfast_disk_reads",
+            "Reads of the disk that commands have waited for.",
+        )
+        .whole(&[("thread", "other")], store.loads.get())
+        .whole(&[("thread", "main")], store.blocking_reads.get());
 }
 
 fn disk(sheet: &mut Sheet, subject: &Subject, status: &ReplicaStatus, held: &Held) {

@@ -8,13 +8,16 @@ mod limit;
 mod operation;
 mod spikes;
 mod stopwatch;
+mod store;
 
 pub use histogram::{Counter, Distribution, Histogram};
 pub use limit::Limit;
 pub use operation::{Kind, Operation, Operations, Outcome, Port, SlowLines};
 pub use spikes::{Spike, SpikeHistory, Spikes};
 pub use stopwatch::{Stage, Stopwatch};
+pub use store::{Gauge, StoreMeasures};
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use world::clock::Instant;
 
@@ -37,8 +40,10 @@ pub struct Measures {
     pub log_bytes: Counter,
     /// Writing the rows in memory to the state files.
     pub flushes: Histogram,
-    /// The times during which nothing was applied, until a flush was complete.
+    /// The times during which writes were held back, because flushes or merges were behind.
     pub stalls: Histogram,
+    /// Those of the store, once the replica runs.
+    pub store: OnceLock<Arc<StoreMeasures>>,
     /// Terms in which this member asked for votes.
     pub elections: Counter,
     /// Terms of which this member has seen the leader.
@@ -81,6 +86,7 @@ impl Measures {
             log_bytes: Counter::default(),
             flushes: Histogram::default(),
             stalls: Histogram::default(),
+            store: OnceLock::new(),
             elections: Counter::default(),
             leader_changes: Counter::default(),
             snapshots_sent: Counter::default(),

@@ -22,22 +22,22 @@ use crate::space::Claim;
 use crate::store::{Done, Installed, Store};
 use bytes::Bytes;
 use events::{Apply, Committed, Query, Waiter};
+use prefetch::command_of;
 use raft_protocol::{Body, Entry, Index, Membership, SnapshotMeta};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use world::clock::{Alarm, Duration, Instant, now, sleep};
+use world::clock::{Alarm, Duration, Instant, now};
 use world::observe::LISTENING;
 use world::{Event, observe};
 
-/// Pauses for back-pressure are saved up until they are this long, because timers are coarse.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(4);
 /// After this long without an entry, the rows in memory are flushed, and parts with many dead
 /// rows are merged. So deleted data also leaves the disk of an idle server.
 ///
-/// Entries do not put that off once the state has shrunk: a trickle of them never ends while one
-/// key has a deadline. Nor do they on a short disk. A client that retries a refused write adds one
-/// each time, and would keep the deletions that it waits for from being flushed.
+/// [Chores](Machine::is_chore) never end while one key has a deadline, so they put that off only if
+/// no other entry has come since the last time. No entry does once the state has shrunk, or on a
+/// short disk. A client that retries a refused write adds one each time, and would keep the
+/// deletions that it waits for from being flushed.
 const IDLE: Duration = Duration::from_secs(10);
 /// Limit for the received snapshots that wait to become the state. There is one transfer at a time,
 /// but some snapshots of earlier ones may still wait.
@@ -65,19 +65,21 @@ pub(crate) struct Applier<M> {
     /// accepted stays here until the log task asks for the switch, even if other transfers begin or
     /// end meanwhile.
     received: Vec<Installed>,
-    /// Bytes of the entries applied since the last flush began.
+    /// Bytes of the log on disk with the entries applied since the last flush began.
     unflushed: usize,
-    /// Bytes of the entries that the running flush makes durable.
+    /// The same for the entries that the running flush makes durable.
     in_flush: usize,
     /// When this replica counts as idle, unless an entry arrives before.
     idle_at: Instant,
+    /// An entry that is no chore has come since it was last idle.
+    has_had_load: bool,
     /// The most bytes that the rows have had since it was last idle.
     most_bytes: u64,
     backpressure: Backpressure,
     /// When the running flush began.
     flushing: Option<Instant>,
-    /// Pauses that were saved up; see [`SHORTEST_PAUSE`].
-    pause: Duration,
+    /// Since when new commands are held back.
+    held_since: Option<Instant>,
     /// So many further rows are looked up, and loaded if cold, before their entries are applied.
     prefetch_rows: usize,
     /// Log time of the last applied command, milliseconds.
@@ -110,6 +112,7 @@ impl<M: Machine> Applier<M> {
         events: mpsc::UnboundedReceiver<Apply>,
     ) -> Applier<M> {
         let time_ms = store.stamp().time_ms;
+        let _ = shared.measures.store.set(store.measures().clone());
         Applier {
             shared,
             store,
@@ -122,10 +125,11 @@ impl<M: Machine> Applier<M> {
             unflushed: 0,
             in_flush: 0,
             idle_at: now() + IDLE,
+            has_had_load: false,
             most_bytes: 0,
-            backpressure: Backpressure::new(),
+            backpressure: Backpressure::default(),
             flushing: None,
-            pause: Duration::ZERO,
+            held_since: None,
             prefetch_rows: 0,
             time_ms,
         }
@@ -140,6 +144,7 @@ impl<M: Machine> Applier<M> {
         self.durable();
         let mut alarm = Alarm::default();
         loop {
+            let pause_ends = self.backpressure.holds_until();
             tokio::select! {
                 biased;
                 done = self.store.done() => self.done(done?),
@@ -147,12 +152,16 @@ impl<M: Machine> Applier<M> {
                     None | Some(Apply::Stop) => break,
                     Some(event) => self.event(event).await?,
                 },
-                () = alarm.by(self.idle_at) => {
+                () = alarm.by(pause_ends.map_or(self.idle_at, |at| at.min(self.idle_at))) => {
                     if now() >= self.idle_at {
                         self.idle_at = now() + IDLE;
                         self.rest();
                     }
                 }
+            }
+            if pause_ends.is_some() && self.backpressure.release(now()) {
+                self.publish();
+                self.shared.raft.notify(Internal::Applied { bytes: 0 });
             }
         }
         self.refuse_reads(&ReadError::Stopped);
@@ -220,12 +229,15 @@ impl<M: Machine> Applier<M> {
     }
 
     async fn entries(&mut self, batch: Vec<Committed>) -> Result<(), Fatal> {
-        let before = self.store.pressure();
+        let before = self.budget();
         let mut turn = Turn::begin();
-        self.prefetch(&batch, &mut turn).await;
-        let mut bytes = 0;
+        let (mut bytes, mut has_clients) = (0, false);
         let mut replies = Vec::with_capacity(batch.len());
-        for Committed { entry, waiter } in batch {
+        let expansion = self.shared.log.expansion();
+        let mut puts_off_rest = !self.has_had_load;
+        let mut has_looked_ahead = false;
+        let mut batch = batch.into_iter();
+        while let Some(Committed { entry, waiter }) = batch.next() {
             bytes += entry.size();
             if entry.index <= self.store.applied_index() {
                 continue; // A snapshot that was installed meanwhile covers it.
@@ -235,18 +247,36 @@ impl<M: Machine> Applier<M> {
                 self.reply(&mut replies);
                 self.wait_for_flush().await?;
             }
+            let command = command_of(&entry);
+            let is_chore = command.is_some_and(|(_, command)| self.machine.is_chore(command));
+            self.has_had_load |= !is_chore;
+            puts_off_rest |= !is_chore;
+            self.note_cold_rows();
+            let looks_ahead = !has_looked_ahead && self.prefetch_rows > 0;
+            if looks_ahead || is_chore {
+                let later = batch.as_slice().iter().take_while(|_| looks_ahead);
+                let later = later.filter_map(|later| command_of(&later.entry));
+                let commands = command.into_iter().chain(later).collect();
+                self.prefetch(commands, &mut turn).await;
+                has_looked_ahead |= looks_ahead;
+            }
             trace::applies(self.shared.site, &entry, &self.shared.options);
             let reply = self.execute(&entry, waiter.as_ref(), &mut turn).await?;
             self.store.applied(entry.index, entry.term, self.time_ms);
-            self.unflushed += entry.size();
+            self.unflushed += (entry.size() as f64 * expansion) as usize;
             self.trace();
             if world::perhaps!("apply: the machine is built anew from its rows") {
                 self.machine.load(self.store.rows())?;
             }
             world::show!(self.store.rows());
             if let Some(waiter) = waiter {
+                has_clients = true;
                 replies.push((waiter, reply));
             }
+        }
+        // Only a leader can hold commands back.
+        if has_clients {
+            self.backpressure.applied(before, self.budget(), now());
         }
         self.reply(&mut replies);
         self.shared.raft.notify(Internal::Applied { bytes });
@@ -254,20 +284,11 @@ impl<M: Machine> Applier<M> {
             self.drop_passed().await;
         }
         let has_garbage = self.has_shrunk() || self.store.keeps_lost_files();
-        if !has_garbage && !self.shared.space.is_short() {
+        if puts_off_rest && !has_garbage && !self.shared.space.is_short() {
             self.idle_at = now() + IDLE;
         }
-        let force = self.flush_due();
-        let overlay = self.shared.options.store.overlay_bytes;
-        self.pause += self
-            .backpressure
-            .pause(before, self.store.pressure(), overlay);
-        self.flush(force);
-        self.waiting_reads()?;
-        if self.pause >= SHORTEST_PAUSE {
-            sleep(std::mem::take(&mut self.pause)).await;
-        }
-        Ok(())
+        self.flush(self.flush_due());
+        self.waiting_reads()
     }
 
     /// Applies an entry to the rows, and returns the reply to its client.
@@ -333,9 +354,8 @@ impl<M: Machine> Applier<M> {
                 if !self.store.is_behind() {
                     self.unflushed = 0;
                 }
+                self.backpressure.flush_ended(now());
                 if let Some(since) = self.flushing.take() {
-                    let overlay = self.shared.options.store.overlay_bytes;
-                    self.backpressure.flush_ended(since.elapsed(), overlay);
                     self.shared.measures.flushes.observe(since.elapsed());
                     self.shared.measures.spikes.note("flush", since.elapsed());
                 }
@@ -385,7 +405,7 @@ impl<M: Machine> Applier<M> {
         }
         self.machine.load(self.store.rows())?;
         self.time_ms = self.store.stamp().time_ms;
-        (self.unflushed, self.in_flush) = (0, 0);
+        (self.unflushed, self.in_flush, self.flushing) = (0, 0, None);
         self.shared.measures.snapshots_installed.add(1);
         observe(self.shared.site, Event::Install { index: meta.index });
         self.trace();
@@ -433,11 +453,11 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Publishes what is applied to the handle and the other tasks.
-    fn publish(&self) {
+    fn publish(&mut self) {
+        self.publish_budget();
         let (shared, store) = (&self.shared, &self.store);
         shared.apply.publish_level(self.machine.feature_level());
         shared.apply.publish_applied(&store.stamp());
-        shared.apply.publish_budget(self.budget());
         (shared.apply).publish_snapshot_bytes(store.rows().snapshot_bytes());
         shared.space.unflushed(store.memory());
         (shared.space.ledger).reserve(Claim::Merge, store.merge_reserve());

@@ -166,6 +166,7 @@ fn measure(shared: &Shared, began: Instant, bytes: u64) {
     let (measures, took) = (&shared.measures, began.elapsed());
     measures.log_syncs.observe(took);
     measures.log_bytes.add(bytes);
+    (shared.log).note_record(bytes, shared.options.flush_log_bytes / 8);
     measures.spikes.note("log-sync", took);
 }
 

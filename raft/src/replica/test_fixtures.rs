@@ -23,8 +23,17 @@ impl Machine for NoopMachine {
     fn apply(&mut self, rows: &mut Rows, _: LogPosition, key: &[u8]) -> Result<Bytes, StoreError> {
         rows.get(key).map(|_| Bytes::new())
     }
-    fn rows_of(&self, key: &[u8]) -> Vec<crate::store::Key> {
-        vec![key.into()]
+    fn look_ahead(
+        &self,
+        rows: &mut Rows,
+        _: u64,
+        key: &[u8],
+        note: &mut dyn FnMut(Result<(), StoreError>),
+    ) {
+        note(rows.get(key).map(drop));
+    }
+    fn is_chore(&self, key: &[u8]) -> bool {
+        key.starts_with(b"chore")
     }
     fn read(&self, rows: &Rows, _: u64, query: &[u8]) -> Result<Bytes, StoreError> {
         let key = if query.is_empty() { b"key" } else { query };

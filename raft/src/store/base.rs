@@ -10,6 +10,7 @@ use super::totals::HashedKey;
 use super::{Stamp, StoreError};
 use bytes::Bytes;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The rows from a key up to the start of the next part. The first part has all keys before too.
 #[derive(Clone, Default)]
@@ -21,6 +22,8 @@ pub(super) struct Part {
     pub(super) runs: Vec<Arc<Run>>,
     /// The families that were dropped since some of these runs were written.
     pub(super) holes: Holes,
+    /// The deletion markers that reads have passed in it, since all its runs were last merged.
+    pub(super) passed_markers: Arc<AtomicU64>,
 }
 
 impl Part {
@@ -71,7 +74,7 @@ impl Base {
                 start,
                 live,
                 runs: runs.into_iter().map(open).collect::<Result<_, _>>()?,
-                holes: Holes::default(),
+                ..Part::default()
             });
         }
         let mut sums = Sums::default();
@@ -127,13 +130,13 @@ impl Base {
 
     /// Length of all files.
     pub(super) fn bytes(&self) -> u64 {
-        self.runs().map(|run| run.entry.bytes).sum()
+        self.runs().map(|run| run.file_bytes).sum()
     }
 
     /// Length of the files that only readers of this state keep on the disk.
     pub(super) fn replaced_bytes(&self) -> u64 {
         let replaced = self.runs().filter(|run| !run.is_listed());
-        replaced.map(|run| run.entry.bytes).sum()
+        replaced.map(|run| run.file_bytes).sum()
     }
 
     pub(super) fn get(
@@ -160,8 +163,13 @@ impl Base {
         skipped: &'a dyn Fn(&Part) -> usize,
     ) -> impl Iterator<Item = Result<Row, StoreError>> + 'a {
         let mut parts = self.parts_of(span).iter();
-        std::iter::from_fn(move || span.next(&mut parts))
-            .flat_map(move |part| part.read(skipped(part), span))
+        std::iter::from_fn(move || span.next(&mut parts)).flat_map(move |part| {
+            part.read(skipped(part), span).inspect(|row| {
+                if matches!(row, Ok((_, None))) {
+                    part.passed_markers.fetch_add(1, Relaxed);
+                }
+            })
+        })
     }
 
     /// The parts that may have rows of a span.

@@ -13,15 +13,36 @@ pub(super) enum Reach {
     Cache,
 }
 
-/// A block of a run that a read has missed.
+/// What a read has missed of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[error("block {block} is not in the system's cache")]
+#[error("{missed:?} is not in the system's cache")]
 pub(crate) struct Cold {
     pub(super) run: u64,
-    pub(super) block: usize,
+    pub(super) missed: Missed,
+}
+
+/// A piece of the file of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Missed {
+    /// The blocks between these offsets.
+    Blocks { start: u64, end: u64 },
+    /// A page of the index, by its number.
+    Index(usize),
+    /// A page of the filter.
+    Filter(usize),
 }
 
 impl Cold {
+    /// Whether these are blocks that begin at most `gap` bytes behind `earlier` ones of their run.
+    pub(crate) fn follows(self, earlier: Cold, gap: u64) -> bool {
+        match (self.missed, earlier.missed) {
+            (Missed::Blocks { start, .. }, Missed::Blocks { end, .. }) => {
+                self.run == earlier.run && (end..=end + gap).contains(&start)
+            }
+            _ => false,
+        }
+    }
+
     pub(super) fn into_error(self, path: PathBuf) -> StoreError {
         let source = io::Error::new(io::ErrorKind::WouldBlock, self);
         StoreError::Io { path, source }

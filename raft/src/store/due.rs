@@ -2,11 +2,12 @@
 
 use super::engine::Store;
 use super::frozen;
-use super::plan::{self, Policy, Shape};
+use super::plan::{self, MARKER_COST, Policy, Shape};
 use crate::space::policy::Shortage;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// How full the overlay is: 0 is empty, 1.0 is [`super::StoreOptions::overlay_bytes`], and it may
-/// rise above. Appliers slow down gradually above 1.0.
+/// rise above.
 pub type Pressure = f32;
 
 /// Bytes that a file may take of the disk besides its contents.
@@ -15,21 +16,31 @@ const PAGE: usize = 4 << 10;
 /// So many dead bytes are not worth a merge, however short the disk is.
 const LEAST_SLACK: u64 = 16 << 10;
 
+/// For its syncs, even a small flush costs as much as writing so many bytes.
+const LEAST_FLUSH_COST: u64 = 1 << 20;
+
 impl Store {
-    /// Starts a flush if one is due, or if `force` is set and something is not durable. Otherwise
-    /// starts a merge if one is due; an overdue one comes first. Does nothing while another job
-    /// changes the state on disk. Never waits. True when a flush was started.
+    /// Starts a flush if [one is due](Store::is_flush_due), and otherwise a job of merges if one is
+    /// due. Merges that have a backlog come first. Does nothing while another job changes the state
+    /// on disk. Never waits. True when a flush was started.
     pub fn maybe_flush(&mut self, force: bool) -> bool {
         if self.failed || self.running.is_some() {
             return false;
         }
-        let due =
-            force || self.rows.overlay_bytes() >= self.flush_at() || self.rows.frozen.are_many();
-        let flushes = due && self.is_behind();
-        if self.may_merge {
+        let flushes = self.is_flush_due(force);
+        let passed = self.rows.passed_markers.all.get_mut();
+        if *passed * MARKER_COST >= self.options.merge_min_bytes {
+            (*passed, self.may_merge) = (0, true);
+        }
+        if self.may_merge || self.merging.is_some() {
             let (shapes, policy) = (self.shapes(), self.policy());
-            if !flushes || plan::is_overdue(&shapes, policy) {
-                self.may_merge = !plan::plan(&shapes, policy).is_empty();
+            let busy = (self.merging.as_ref()).map(|long| long.range(&self.rows.base.parts));
+            let backlog = plan::backlog(&shapes, policy, busy.as_ref());
+            self.measures().merge_backlog.set(backlog);
+            // On a short disk a long merge ends first, because it takes space until then.
+            let must_end = busy.is_some() && self.shortage != Shortage::None;
+            if !flushes || must_end || self.merge_jobs < backlog {
+                self.may_merge = busy.is_some() || !plan::plan(&shapes, policy, None).is_empty();
                 if self.may_merge {
                     self.start_merge(shapes, policy);
                     return false;
@@ -40,6 +51,15 @@ impl Store {
             self.start_flush();
         }
         flushes
+    }
+
+    /// Whether something is not durable, and `force` is set, the overlay is full, or its deletion
+    /// markers have cost reads as much as the flush of a full one does.
+    pub fn is_flush_due(&self, force: bool) -> bool {
+        let passed = self.rows.passed_markers.in_memory.load(Relaxed) * MARKER_COST;
+        let slows_reads = passed >= LEAST_FLUSH_COST.max(self.options.overlay_bytes as u64);
+        let is_full = self.rows.overlay_bytes() >= self.flush_at() || self.rows.frozen.are_many();
+        (force || is_full || slows_reads) && self.is_behind()
     }
 
     /// Call it when no entries arrive. Merges that were put off may start.
@@ -117,6 +137,7 @@ impl Store {
             dead_divisor,
             slack,
             room: u64::MAX,
+            step_bytes: self.options.merge_step_bytes(),
         }
     }
 }

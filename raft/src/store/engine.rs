@@ -1,9 +1,9 @@
 //! The store as its owner sees it. The owner calls [`Store::maybe_flush`] after applying entries,
 //! and waits for [`Store::done`] in its loop.
 //!
-//! One job at a time changes the state on disk: a flush, a merge or a switch. So each one begins
-//! with the newest manifest. Every job is a task of its own, so a dropped future loses nothing: the
-//! next call of [`Store::done`] takes over its result.
+//! One job at a time changes the state on disk: a flush, a bounded step of merges, or a switch. So
+//! each one begins with the newest manifest. Every job is a task of its own, so a dropped future
+//! loses nothing: the next call of [`Store::done`] takes over its result.
 
 use super::base::Base;
 use super::cold::{Cold, Reach};
@@ -13,11 +13,12 @@ use super::open::{Lost, find};
 use super::options::StoreOptions;
 use super::plan::Shape;
 use super::rows::Rows;
-use super::running::{Outcome, Running, wait};
-use super::runs::Directory;
+use super::running::{LongMerge, Outcome, Running, wait};
+use super::runs::{Directory, Run};
 use super::scrub::Pass;
 use super::snapshot::Snapshot;
 use super::{Stamp, StoreError};
+use crate::measure::StoreMeasures;
 use crate::space::policy::Shortage;
 use crate::space::{Claim, Ledger};
 use raft_protocol::Membership;
@@ -34,8 +35,8 @@ pub enum Done {
     Flushed,
     /// The snapshot that [`Store::start_snapshot`] asked for.
     SnapshotTaken(Snapshot),
-    /// A merge ended or was put off, and the rows are the same. (They are others if the future of a
-    /// [`Store::switch`] was dropped before it ended.)
+    /// A merge ended, took a step or was put off, and the rows are the same. (They are others if
+    /// the future of a [`Store::switch`] was dropped before it ended.)
     Rewritten,
 }
 
@@ -43,7 +44,6 @@ pub enum Done {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
     files: u64,
-    indexes: usize,
     /// About the bytes that a merge of the largest part writes.
     pub(super) largest_merge: u64,
 }
@@ -53,7 +53,6 @@ impl Sizes {
         let merges = base.parts.iter().map(|part| Shape::of(part).merge_cost());
         Sizes {
             files: base.bytes(),
-            indexes: base.runs().map(|run| run.memory()).sum(),
             largest_merge: merges.max().unwrap_or(0),
         }
     }
@@ -79,6 +78,12 @@ pub struct Store {
     pub(super) applied: Stamp,
     /// The job that changes the state on disk.
     pub(super) running: Option<Running<Outcome>>,
+    /// The long merge, between its steps.
+    pub(super) merging: LongMerge,
+    /// The jobs of merges since the last flush began.
+    pub(super) merge_jobs: u64,
+    /// The runs whose indexes the first step of the scrub loads.
+    pub(super) unloaded: Vec<Weak<Run>>,
     /// A step of the scrub.
     pub(super) scrubbing: Option<Running<Pass>>,
     /// Where the scrub continues.
@@ -118,23 +123,30 @@ impl Store {
         Box::pin(async move {
             let directory = Directory::new(disk, &options);
             let (place, wanted) = (directory.clone(), options.clone());
-            let work = move || Ok::<_, StoreError>((find(&place, &wanted)?, place.free()?));
-            let (found, free) = disk.job(work).await?;
+            let work = move || {
+                let found = find(&place, &wanted)?;
+                Ok::<_, StoreError>((found, place.free()?, Pass::read(&place.disk)))
+            };
+            let (found, free, scrub_at) = disk.job(work).await?;
             let (base, lost, reason) = match found {
                 Ok(base) => (base, None, None),
                 Err(Lost { reason, files }) => (Base::default(), Some(files), Some(reason)),
             };
+            directory.measures.runs.set(base.runs().count() as u64);
             let store = Box::new(Store {
                 directory,
                 applied: base.stamp.clone(),
                 sizes: Sizes::of(&base),
+                unloaded: base.runs().map(Arc::downgrade).collect(),
                 part_bytes: options
                     .part_bytes_on(base.sums.all.bytes, free.saturating_add(base.bytes())),
                 rows: Rows::new(Arc::new(base)).named(disk),
                 options,
                 running: None,
+                merging: None,
+                merge_jobs: 0,
                 scrubbing: None,
-                scrub_at: Pass::default(),
+                scrub_at,
                 scrub_due: now(),
                 wanted: None,
                 installing: Weak::new(),
@@ -207,9 +219,18 @@ impl Store {
         self.sizes.files
     }
 
-    /// Bytes of memory that the indexes and filters of these files take.
-    pub fn index_memory(&self) -> usize {
-        self.sizes.indexes
+    /// What it counts.
+    pub fn measures(&self) -> &Arc<StoreMeasures> {
+        &self.directory.measures
+    }
+
+    /// Whether a lookup has waited for the disk since the last call.
+    pub(crate) fn has_waited(&mut self) -> bool {
+        let waited = std::mem::take(self.rows.waited.get_mut());
+        if waited > 0 {
+            self.directory.measures.blocking_reads.add(waited);
+        }
+        waited > 0
     }
 
     /// True while a job changes the state on disk.
@@ -346,23 +367,24 @@ impl Store {
     }
 
     /// Lends `read` rows whose reads fail at a [cold](StoreError::cold) block.
-    pub(crate) fn without_waiting<T>(&mut self, read: impl FnOnce(&Rows) -> T) -> T {
+    pub(crate) fn without_waiting<T>(&mut self, read: impl FnOnce(&mut Rows) -> T) -> T {
         self.rows.reach = Reach::Cache;
-        let result = read(&self.rows);
+        let result = read(&mut self.rows);
         self.rows.reach = Reach::Disk;
         result
     }
 
-    /// Work for a job: brings a block, and `ahead` bytes behind it, into the system's cache.
+    /// Work for a job: brings what is cold into the caches, and `ahead` bytes behind a block.
     pub(crate) fn loader(&self, cold: Cold, ahead: u64) -> impl FnOnce() + Send + use<> {
         let run = self.rows.base.runs().find(|run| run.entry.id == cold.run);
         let run = run.cloned();
-        move || run.into_iter().for_each(|run| run.load(cold.block, ahead))
+        move || run.into_iter().for_each(|run| run.load(cold.missed, ahead))
     }
 
     /// Waits for a step of the scrub, which keeps the runs that it began with.
     async fn end_scrub(&mut self) -> Result<(), StoreError> {
-        if self.scrubbing.is_some() {
+        if let Some(scrubbing) = &self.scrubbing {
+            scrubbing.cancel();
             let ended = wait(&mut self.scrubbing).await;
             self.scrubbing = None;
             self.scrub_at = ended.inspect_err(|_| self.failed = true)?;
@@ -370,7 +392,7 @@ impl Store {
         Ok(())
     }
 
-    /// Cancels a merge, and waits until no job changes the state on disk.
+    /// Cancels all merges, and waits until no job changes the state on disk.
     async fn settle(&mut self) -> Result<(), StoreError> {
         while let Some(running) = &self.running {
             if running.is_merge {
@@ -379,6 +401,11 @@ impl Store {
             let ended = wait(&mut self.running).await;
             self.running = None;
             self.take_over(ended)?;
+        }
+        if let Some(merging) = self.merging.take() {
+            // That removes its files, as the job of a cancelled merge does.
+            self.clean(merging);
+            return Box::pin(self.settle()).await;
         }
         Ok(())
     }

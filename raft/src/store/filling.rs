@@ -44,11 +44,17 @@ impl Filling {
         run.add(key, Some(value))
     }
 
+    /// The first key of each part so far.
+    pub(super) fn starts(&self) -> impl Iterator<Item = &Bytes> {
+        let open = self.open.iter().map(|(start, _)| start);
+        self.parts.iter().map(|part| &part.start).chain(open)
+    }
+
     /// Bytes of the files so far.
     pub(super) fn file_bytes(&self) -> u64 {
         let complete = self.parts.iter().flat_map(|part| &part.runs);
         let open = self.open.as_ref().map_or(0, |(_, run)| run.file_bytes());
-        complete.map(|run| run.entry.bytes).sum::<u64>() + open
+        complete.map(|run| run.file_bytes).sum::<u64>() + open
     }
 
     /// The parts, with synced runs. None if there was no row.

@@ -5,16 +5,19 @@ use super::base::{Base, Part, part_of};
 use super::filling::Filling;
 use super::frozen;
 use super::layer::Layer;
+use super::merge::Merging;
 use super::runs::{Directory, Room, RunWriter, Span, row_bytes};
 use super::{Family, StoreError};
 use std::sync::Arc;
 
-/// The parts of `base` with the changes of `layers`, the newest first, in synced runs. Blocks.
+/// The parts of `base` with the changes of `layers`, the newest first, in synced runs. A merge
+/// that is under way must not [meet](Merging::meets) a family that they drop. Blocks.
 pub(super) fn flush(
     directory: &Directory,
     base: &Base,
     layers: &[Arc<Layer>],
     part_bytes: u64,
+    mut merging: Option<&mut Merging>,
 ) -> Result<Vec<Part>, StoreError> {
     let mut changes = frozen::changes(layers).peekable();
     if base.parts.is_empty() {
@@ -30,8 +33,12 @@ pub(super) fn flush(
     }
     while let Some(((first, _), _)) = changes.peek() {
         let number = part_of(&parts, first);
-        let end = parts.get(number + 1).map(|next| next.start.clone());
+        let merge = (merging.as_deref_mut()).filter(|merge| merge.range(&parts).contains(&number));
+        let cut = merge.as_ref().and_then(|merge| merge.cut_after(first));
+        let next_part = parts.get(number + 1).map(|next| next.start.clone());
+        let end = next_part.into_iter().chain(cut.clone()).min();
         let (part, mut run) = (&mut parts[number], RunWriter::create(directory, Room::All)?);
+        let live = part.live;
         while let Some(((key, value), hides)) =
             changes.next_if(|((key, _), _)| end.as_deref().is_none_or(|end| *key < end))
         {
@@ -41,7 +48,11 @@ pub(super) fn flush(
             let hidden = hides.map_or(0, |value| row_bytes(key.len(), value as usize));
             part.live = part.live.saturating_sub(hidden);
         }
-        part.runs.push(Arc::new(run.finish()?));
+        let run = Arc::new(run.finish()?);
+        if let Some(merge) = merge.filter(|_| cut.is_some()) {
+            merge.carry(run.clone(), part.live as i64 - live as i64);
+        }
+        part.runs.push(run);
     }
     Ok(parts)
 }

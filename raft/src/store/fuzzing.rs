@@ -26,7 +26,7 @@ pub fn read_run(disk: &Disk, id: u64, index_at: u64, bytes: u64) -> Result<usize
         bytes,
     };
     let run = Run::open(&Directory::new(disk, &StoreOptions::default()), entry)?;
-    (0..run.blocks()).for_each(|block| run.load(block, 100));
+    let _ = (0..run.index_pages()).try_for_each(|page| run.verify_blocks(page).map(drop));
     let _ = run.get(HashedKey::new(b"key"), Reach::Cache);
     let rows: Vec<_> = run.read(Span::default()).collect::<Result<_, _>>()?;
     for ((key, _), backwards) in rows

@@ -7,16 +7,15 @@ use super::engine::{Done, Sizes, Store};
 use super::files::remove;
 use super::flush::flush;
 use super::frozen;
-use super::merge::Merger;
-use super::plan::{Policy, Shape, plan};
+use super::merge_job::MergeJob;
+use super::plan::{Policy, Shape};
 use super::rows::Rows;
 use super::running::{Outcome, Running};
-use super::runs::Room;
+use super::runs::preload;
 use super::scrub::scrub;
 use super::snapshot::Snapshot;
-use crate::space::Claim;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use world::clock::now;
 
 impl Store {
@@ -50,63 +49,54 @@ impl Store {
         }
         let (old, readers) = (self.rows.base.clone(), self.rows.pins.readers());
         let (directory, options) = (self.directory.clone(), self.options.clone());
+        let mut merging = self.merging.take();
+        self.merge_jobs = 0;
         let work = move |_: &AtomicBool| {
-            let free = directory.free()?;
+            let mut free = directory.free()?;
+            let mut dropped = frozen.iter().flat_map(|layer| layer.dropped.iter());
+            let needs_its_space = free < cost + options.reserve_bytes;
+            if let Some(ended) = merging.take_if(|merging| {
+                needs_its_space || dropped.any(|(family, _)| merging.meets(&old.parts, family))
+            }) {
+                world::mark!("store: a flush ends a long merge");
+                drop(ended);
+                free = directory.free()?;
+            }
             readers.make_way(free.saturating_sub(cost), options.reserve_bytes);
             let part_bytes =
                 options.part_bytes_on(sums.all.bytes, free.saturating_add(old.bytes()));
             let base = Base {
                 stamp,
                 sums,
-                parts: flush(&directory, &old, &frozen, part_bytes)?,
+                parts: flush(
+                    &directory,
+                    &old,
+                    &frozen,
+                    part_bytes,
+                    merging.as_deref_mut(),
+                )?,
             };
             base.commit(&directory, &old)?;
-            Ok(Outcome::Flushed(base, part_bytes))
+            Ok(Outcome::Flushed(base, part_bytes, merging))
         };
         self.running = Some(Running::start(self.disk(), false, work));
     }
 
-    /// Merges the parts that `policy` and the free space allow.
-    pub(super) fn start_merge(&mut self, shapes: Vec<Shape>, mut policy: Policy) {
-        let (old, directory) = (self.rows.base.clone(), self.directory.clone());
-        let (readers, reserve) = (self.rows.pins.readers(), self.options.reserve_bytes);
-        let work = move |cancel: &AtomicBool| {
-            readers.make_way(directory.free()?, reserve);
-            let free = directory.free()?;
-            let left = Claim::Merge.leaves(reserve, free);
-            policy.room = free.saturating_sub(left);
-            let merger = Merger {
-                directory: &directory,
-                room: Room::Leaving(left),
-                part_bytes: policy.part_bytes,
-                cancel,
-            };
-            let merges = plan(&shapes, policy);
-            let merged = match merges.is_empty() || free < left {
-                true => None,
-                false => Some(merger.merge(&old, &merges)),
-            };
-            let parts = match merged {
-                Some(Ok(Some(parts))) => parts,
-                Some(Ok(None)) => return Ok(Outcome::PutOff),
-                Some(Err(error)) if !error.is_full() => return Err(error),
-                // Not a failure: the old runs stay in use.
-                _ => {
-                    world::mark!("store: no room for a merge");
-                    return Ok(Outcome::PutOff);
-                }
-            };
-            let base = Base {
-                stamp: old.stamp.clone(),
-                sums: old.sums.clone(),
-                parts,
-            };
-            // An error stops the server, even if the disk is full: it is unknown which manifest a
-            // start finds.
-            base.commit(&directory, &old)?;
-            Ok(Outcome::Merged(base))
+    /// Starts a job of the merges that `policy` and the free space allow.
+    pub(super) fn start_merge(&mut self, shapes: Vec<Shape>, policy: Policy) {
+        let job = MergeJob {
+            directory: self.directory.clone(),
+            old: self.rows.base.clone(),
+            readers: self.rows.pins.readers(),
+            reserve: self.options.reserve_bytes,
+            shapes,
+            policy,
+            // Short merges and the steps of a long one take turns.
+            may_be_short: self.merging.is_none() || self.merge_jobs % 2 == 1,
+            long: self.merging.take(),
         };
-        self.running = Some(Running::start(self.disk(), true, work));
+        self.merge_jobs += 1;
+        self.running = Some(Running::start(self.disk(), true, |cancel| job.run(cancel)));
     }
 
     pub(super) fn may_scrub(&self) -> bool {
@@ -120,9 +110,14 @@ impl Store {
             return;
         }
         let (base, pass, make_way) = (self.rows.base.clone(), self.scrub_at, self.make_way());
-        let work = move |_: &AtomicBool| {
+        let (disk, pause) = (self.disk().clone(), self.options.scrub_pause);
+        let unloaded = std::mem::take(&mut self.unloaded);
+        let work = move |cancel: &AtomicBool| {
             make_way();
-            scrub(&base, pass)
+            let pass = scrub(&disk, &base, pass, pause)?;
+            // The preload may take long, and must not keep runs that merges replace meanwhile.
+            drop(base);
+            preload(&unloaded, cancel).map(|()| pass)
         };
         self.scrubbing = Some(Running::start(self.disk(), false, work));
     }
@@ -148,12 +143,13 @@ impl Store {
         ended: Result<Outcome, StoreError>,
     ) -> Result<Option<Done>, StoreError> {
         let done = match ended.inspect_err(|_| self.failed = true)? {
-            Outcome::Flushed(base, part_bytes) => {
+            Outcome::Flushed(base, part_bytes, merging) => {
                 debug_assert!(base.stamp.index > self.rows.base.stamp.index);
                 if self.installing.strong_count() > 0 {
                     world::mark!("store: a flush ends during an install");
                 }
-                self.part_bytes = part_bytes;
+                (self.part_bytes, self.merging) = (part_bytes, merging);
+                self.rows.passed_markers.in_memory.store(0, Relaxed);
                 let (frozen, limit) = (self.rows.frozen.end_flush(), self.options.cache_bytes);
                 let evicted = Vec::from_iter(frozen.map(|layer| self.rows.cache.add(layer, limit)));
                 let old = (self.replace(base), evicted);
@@ -167,7 +163,13 @@ impl Store {
                 }
                 Done::Flushed
             }
-            Outcome::Merged(base) => {
+            Outcome::Stepped(merging) => {
+                world::mark!("store: a long merge pauses");
+                self.merging = Some(merging);
+                Done::Rewritten
+            }
+            Outcome::Merged(base, merging) => {
+                self.merging = merging;
                 world::mark!("store: runs are merged");
                 let old = self.replace(base);
                 self.clean(old);
@@ -194,13 +196,14 @@ impl Store {
 
     /// Reads from `base` from now on. Returns the base before it.
     fn replace(&mut self, base: Base) -> Arc<Base> {
+        self.measures().runs.set(base.runs().count() as u64);
         (self.sizes, self.may_merge) = (Sizes::of(&base), true);
         std::mem::replace(&mut self.rows.base, Arc::new(base))
     }
 
     /// Drops what a job has replaced, which removes its files, and those of a lost state. The next
     /// job waits for that, because it may need the space.
-    fn clean(&mut self, old: impl Send + 'static) {
+    pub(super) fn clean(&mut self, old: impl Send + 'static) {
         let (directory, lost) = (self.directory.clone(), self.lost.take());
         let make_way = self.make_way();
         let work = move |_: &AtomicBool| {

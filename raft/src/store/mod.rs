@@ -3,6 +3,7 @@
 //! ```text
 //! CURRENT          the manifest: the stamp, and the runs of each part
 //! CONDEMNED        a run in which damage was found while it was in use
+//! SCRUB            how far a long pass of the scrub has got
 //! state-<id>.run   a run: an immutable file of rows in key order
 //!
 //!   reads   | overlay         changes since the last flush or pin, in memory  |
@@ -33,26 +34,27 @@
 //! the operating system, and intact files of an unknown format, stop the server and condemn
 //! nothing.
 //!
-//! A start checks `CURRENT`, the index of each run, and `CONDEMNED`. When the state is missing or
+//! A start checks `CURRENT`, the summary of each run, and `CONDEMNED`. When the state is missing or
 //! damaged, [`Store::open`] returns [`Opened::Lost`] with an empty store, which must be filled from
 //! the log or by an install. Until then every start finds the loss again.
 //!
 //! # Limits
 //!
 //! The overlays hold at most [`StoreOptions::overlay_limit`] bytes, then appliers wait for the
-//! flush. One job at a time changes the state on disk, and a merge writes about one part.
+//! flush. One job at a time changes the state on disk, and a job of merges reads half an overlay.
+//! Indexes and filters are read in pages, through a cache of [`StoreOptions::index_bytes`].
 //!
 //! # Source files
 //!
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a merge starts, `plan.rs` what is
-//! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `slots.rs`,
-//! `arena.rs`, `hot.rs`, `frozen.rs` and `cache.rs` hold rows in memory, and `order.rs` sorts them
-//! as far as `kinds.rs` says that a range needs it. `base.rs`, `runs/`, `current.rs` and
-//! `condemned.rs` are the files on disk. `open.rs` finds them at a start, and `files.rs` removes
-//! them. `pin.rs` keeps the rows of one moment for a reader, `difference.rs` compares two, and
-//! `pins.rs` takes their space back. `family.rs` drops rows unread, `peek.rs` looks many up
-//! together, and `cold.rs` reads without waiting. `former/` converts from and to the state files of
-//! earlier releases.
+//! merged, and `jobs.rs` and `merge_job.rs` run them. `rows.rs` reads through all layers.
+//! `layer.rs`, `slots.rs`, `arena.rs`, `hot.rs`, `frozen.rs` and `cache.rs` hold rows in memory,
+//! and `order.rs` sorts them as far as `kinds.rs` says that a range needs it. `base.rs`, `runs/`,
+//! `current.rs` and `condemned.rs` are the files on disk. `open.rs` finds them at a start, and
+//! `files.rs` removes them. `pin.rs` keeps the rows of one moment for a reader, `difference.rs`
+//! compares two, and `pins.rs` takes their space back. `family.rs` drops rows unread, `peek.rs`
+//! looks many up together, and `cold.rs` reads without waiting. `former/` converts from and to the
+//! state files of earlier releases.
 
 mod arena;
 mod base;
@@ -81,6 +83,7 @@ mod key;
 mod kinds;
 mod layer;
 mod merge;
+mod merge_job;
 mod open;
 mod options;
 mod order;

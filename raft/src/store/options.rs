@@ -30,9 +30,10 @@ pub struct StoreOptions {
     pub merge_min_bytes: u64,
     /// Whether new blocks are compressed.
     pub compress: bool,
-    /// Memory for the indexes and filters of runs, bytes. Filters are left out to keep it; indexes
-    /// take at most 1/32 of the rows.
+    /// Bytes of the cache for the indexes and filters of runs.
     pub index_bytes: usize,
+    /// About the bytes of a page of an index or a filter, which is the unit of that cache.
+    pub index_page_bytes: usize,
     /// Runs that are kept open. Others are opened for each read.
     pub open_files: usize,
     /// The floor of the disk: bytes that stay free for votes, for deletions and for a start. The
@@ -40,7 +41,7 @@ pub struct StoreOptions {
     pub reserve_bytes: u64,
     /// Bytes of a chunk of a snapshot. State machines may use it for their own transfers.
     pub chunk_bytes: usize,
-    /// Pause between two steps, of 1 MiB each, of the scrub that verifies all runs.
+    /// Pause between two steps, of 1 MiB or more, of the scrub that verifies all runs.
     pub scrub_pause: Duration,
 }
 
@@ -55,6 +56,7 @@ impl Default for StoreOptions {
             merge_min_bytes: 1 << 20,
             compress: true,
             index_bytes: 256 << 20,
+            index_page_bytes: 8 << 10,
             open_files: 40,
             reserve_bytes: 8 << 20,
             chunk_bytes: 256 << 10,
@@ -71,6 +73,12 @@ impl StoreOptions {
             first_share: (node % 3 + 1) as f32 / 3.0,
             ..StoreOptions::default()
         }
+    }
+
+    /// The row bytes that one job of merges reads. A flush waits for no more than one such job, and
+    /// the overlay has room for what arrives meanwhile.
+    pub(super) fn merge_step_bytes(&self) -> u64 {
+        (self.overlay_bytes as u64 / 2).max(1)
     }
 
     /// Bytes of rows in a usual part of a state with `rows` bytes, which may have `disk` bytes.

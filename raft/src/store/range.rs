@@ -7,13 +7,24 @@ use super::runs::{Merged, Row, Source, Span};
 use super::{Rows, StoreError};
 use bytes::Bytes;
 use smallvec::SmallVec;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Counts the deletion markers that ranges have passed. The store flushes or merges once they have
+/// cost more than that would.
+#[derive(Default)]
+pub(super) struct PassedMarkers {
+    /// Those in the overlays, since the last flush.
+    pub(super) in_memory: AtomicU64,
+    /// All, since merges were last planned for them.
+    pub(super) all: AtomicU64,
+}
 
 impl Rows {
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
     /// `max_rows` rows or `max_bytes` bytes, but returns at least one row if there is one and
     /// `max_rows` is not 0.
     ///
-    /// Removed rows that are not flushed yet still cost time. To delete a range in steps, continue
+    /// Removed rows cost time until they are flushed and merged. To delete a range in steps, continue
     /// after the last key seen instead of starting over. The first call after many changes sorts
     /// their keys, so do not poll a range without need.
     pub fn range(
@@ -61,7 +72,10 @@ impl Rows {
         }
         let overlays = self.ordered(span);
         for row in self.merged(&overlays, span, &|_| 0) {
-            let (key, Some(value)) = row? else { continue };
+            let (key, Some(value)) = row? else {
+                self.passed_markers.all.fetch_add(1, Relaxed);
+                continue;
+            };
             bytes += key.len() + value.len();
             if bytes > max_bytes && !rows.is_empty() {
                 break;
@@ -89,8 +103,12 @@ impl Rows {
         span: Span<'a>,
         skipped: &'a dyn Fn(&Part) -> usize,
     ) -> Merged<'a> {
-        let owned =
-            |(key, value): Change<'_>| (Bytes::copy_from_slice(key), value.map(Value::to_bytes));
+        let owned = |(key, value): Change<'_>| {
+            if value.is_none() {
+                self.passed_markers.in_memory.fetch_add(1, Relaxed);
+            }
+            (Bytes::copy_from_slice(key), value.map(Value::to_bytes))
+        };
         // A row that is kept must not keep its whole block in memory.
         let copied = |(key, value): Row| {
             let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);

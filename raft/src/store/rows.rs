@@ -12,6 +12,7 @@ use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::key::Key;
 use super::layer::{Layer, LayerEntry};
 use super::pins::Pins;
+use super::range::PassedMarkers;
 use super::runs::Span;
 use super::slots::{Hides, Sought};
 use super::sums::Sums;
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use world::disk::Disk;
 
 /// The rows of a state: overlay, frozen overlays and base as one ordered map. Keys and values are
@@ -38,8 +39,9 @@ pub struct Rows {
     pub(super) sums: Sums,
     /// Where reads may get their blocks.
     pub(super) reach: Reach,
-    /// A lookup has waited for the disk since [`Rows::has_waited`].
-    waited: AtomicBool,
+    /// The lookups that have waited for the disk since the store last asked.
+    pub(super) waited: AtomicU64,
+    pub(super) passed_markers: PassedMarkers,
     /// See [`Rows::work`].
     work: u64,
     pub(super) pins: Pins,
@@ -173,7 +175,8 @@ impl Rows {
             cache: Cache::default(),
             sums: base.sums.clone(),
             reach: Reach::Disk,
-            waited: AtomicBool::new(false),
+            waited: AtomicU64::new(0),
+            passed_markers: PassedMarkers::default(),
             base,
             path: PathBuf::from("state"),
             work: 0,
@@ -252,7 +255,7 @@ impl Rows {
                 &self.cache,
                 &self.base,
                 slot.sought,
-                Reach::Disk,
+                self.reach,
                 &self.waited,
             )?,
         };
@@ -414,11 +417,6 @@ impl Rows {
         self.overlay.bytes() + self.hot.bytes() + frozen::bytes(self.frozen.waiting())
     }
 
-    /// Whether a lookup has waited for the disk since the last call.
-    pub(crate) fn has_waited(&mut self) -> bool {
-        std::mem::take(self.waited.get_mut())
-    }
-
     /// Sum of the hashes of all rows, independent of their order and history.
     pub fn digest(&self) -> u64 {
         self.sums.all.digest
@@ -466,7 +464,7 @@ fn below<'a>(
     base: &Base,
     sought: Sought<'_>,
     reach: Reach,
-    waited: &AtomicBool,
+    waited: &AtomicU64,
 ) -> Result<Option<Below<'a>>, StoreError> {
     for layer in frozen.layers().iter().chain(cache.layers()) {
         match layer.find(sought) {
@@ -478,7 +476,8 @@ fn below<'a>(
     let key = HashedKey::new(sought.key);
     let found = match base.get(key, Reach::Cache) {
         Err(error) if error.is_cold() && reach == Reach::Disk => {
-            waited.store(true, Relaxed);
+            world::mark!("store: a lookup waits for the disk");
+            waited.fetch_add(1, Relaxed);
             base.get(key, Reach::Disk)
         }
         found => found,

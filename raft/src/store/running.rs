@@ -2,19 +2,26 @@
 
 use super::StoreError;
 use super::base::Base;
+use super::merge::Merging;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::JoinHandle;
 use world::disk::Disk;
 
-/// Result of a job that changes the state on disk.
+/// The long merge that is under way, if there is one.
+pub(super) type LongMerge = Option<Box<Merging>>;
+
+/// Result of a job that changes the state on disk. A flush or a merge takes the [`LongMerge`] from
+/// the store, and gives it back unless it has ended.
 pub(super) enum Outcome {
     /// With the bytes of a usual part on this disk.
-    Flushed(Base, u64),
-    Merged(Base),
+    Flushed(Base, u64, LongMerge),
+    Merged(Base, LongMerge),
+    /// A long merge has taken a step, and not its last.
+    Stepped(Box<Merging>),
     Switched(Base),
-    /// A merge was cancelled, or had no room.
+    /// All merges were cancelled, or had no room.
     PutOff,
     /// What the job before has replaced is removed.
     Cleaned,

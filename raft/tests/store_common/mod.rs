@@ -34,6 +34,7 @@ pub fn options() -> StoreOptions {
         part_bytes: 1 << 20,
         compress: false,
         index_bytes: 1 << 20,
+        index_page_bytes: 256,
         open_files: 3,
         reserve_bytes: 0,
         merge_min_bytes: 1 << 40,

@@ -160,7 +160,7 @@ impl Drawing {
         if self.options.answered_ms == 0 {
             self.options.cached_reads = self.draw.pick(&[0, 0, 0, 64]);
         }
-        self.options.no_filters = self.draw.percent(15);
+        self.options.tiny_caches = self.draw.percent(15);
         self.options.no_quota = self.draw.percent(40);
         self.options.split_percent = self.draw.pick(&[0, 0, 0, 10, 40]);
     }

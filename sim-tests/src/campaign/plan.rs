@@ -109,8 +109,8 @@ pub struct Options {
     pub garbage_percent: u64,
     /// The system's cache has this number of the latest reads of a disk; 0: everything.
     pub cached_reads: usize,
-    /// No member has memory for the filters of its runs.
-    pub no_filters: bool,
+    /// The members' caches of indexes and filters hold few pages or none, and differ.
+    pub tiny_caches: bool,
     /// The disks report no size, so only their free space limits a group, and no quota.
     pub no_quota: bool,
     /// Capacity of each disk (KiB), of which files use only what was written to them; 0: unlimited.
@@ -279,7 +279,7 @@ impl Default for Options {
             split_percent: 0,
             garbage_percent: 5,
             cached_reads: 0,
-            no_filters: false,
+            tiny_caches: false,
             no_quota: false,
             disk_kib: 0,
             patience_ms: 0,

@@ -139,7 +139,8 @@ async fn a_leader_whose_disk_hangs_hands_over() {
 /// more. Another member takes over, and the lead does not come back.
 #[simulated::test]
 async fn a_leader_whose_state_file_hangs_hands_over() {
-    let options = RaftOptions::default().and(|options| options.max_unflushed_bytes = 1 << 10);
+    // The first entries take a sector each, and must stay below this limit.
+    let options = RaftOptions::default().and(|options| options.max_unflushed_bytes = 4 << 10);
     scenario(options, |c| async move {
         c.agree(b"to be flushed", LONG).await;
         let leader = c.wait_leader(&c.ids()).await;
@@ -153,7 +154,7 @@ async fn a_leader_whose_state_file_hangs_hands_over() {
         disk.set_options(hangs);
         millis(2_000).await;
         disk.set_options(healthy);
-        let last = c.propose(leader, vec![7; 2 << 10], LONG).await;
+        let last = c.propose(leader, vec![7; 8 << 10], LONG).await;
         last.expect("the log works");
 
         let since = now();

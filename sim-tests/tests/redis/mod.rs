@@ -5,6 +5,7 @@ mod archive;
 mod blocking;
 mod bursts;
 mod cancelled_returns;
+mod cold;
 mod collections;
 mod connections;
 mod counts;

@@ -6,6 +6,7 @@ mod backups;
 mod indexes;
 pub mod inspect;
 mod level_1;
+mod look_ahead;
 pub(crate) mod machine;
 mod moves;
 mod questions;

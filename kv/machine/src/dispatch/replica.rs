@@ -1,5 +1,6 @@
 //! The machine as a replica calls it.
 
+use super::look_ahead::{self, Lookups};
 use super::machine::KvMachine;
 use crate::features::keys::reading;
 use crate::formats::command::Command;
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use kv_redis::level::BASELINE;
 use kv_wire::api::Response;
 use kv_wire::txn::Fact;
-use raft::store::{Key, Rows, StoreError};
+use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine, TypedMachine};
 use world::codec::{decode, encode};
 
@@ -53,15 +54,12 @@ impl Machine for KvMachine {
         self.apply_typed(rows, at, command).map(Reply::into_bytes)
     }
 
-    fn rows_of(&self, command: &[u8]) -> Vec<Key> {
-        let Some((command, sets)) = sets::decode(command) else {
-            return Vec::new();
-        };
-        let plain = sets.iter().flatten().map(|set| set.key);
-        let named = command.keys().into_iter().map(|key| &key[..]);
-        (plain.chain(named))
-            .filter_map(|key| Some(self.shards.row_of(key)?.1))
-            .collect()
+    fn look_ahead(&self, rows: &mut Rows, time_ms: u64, command: &[u8], note: Lookups<'_>) {
+        self.read_ahead(rows, time_ms, command, note);
+    }
+
+    fn is_chore(&self, command: &[u8]) -> bool {
+        look_ahead::is_expiry(command)
     }
 
     fn read(&self, rows: &Rows, time_ms: u64, query: &[u8]) -> Result<Bytes, StoreError> {

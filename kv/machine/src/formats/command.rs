@@ -390,7 +390,7 @@ impl Command {
     }
 
     /// The operations of a client's write.
-    fn ops(&self) -> impl Iterator<Item = &Op> {
+    pub(crate) fn ops(&self) -> impl Iterator<Item = &Op> {
         let (ops, step) = match self {
             Command::Write { ops, .. } | Command::Execute { ops, .. } => (&ops[..], None),
             Command::Step { step, .. } => (&[][..], Some(step)),

@@ -165,6 +165,17 @@ impl Pages {
         Ok(())
     }
 
+    /// Reads the pages that the next step deletes of the first grave.
+    pub(crate) fn read_reaped(self, rows: &Rows, front: &Cell<u64>) -> Result<(), StoreError> {
+        let Some((grave, from)) = self.graves(rows, front, 1)?.pop() else {
+            return Ok(());
+        };
+        let (collection, pages) = (keys::last_number(&grave), u64::from_row(&from)?..=u64::MAX);
+        let most = Threshold::ReapedPages.get();
+        self.range(rows, collection, pages, most, STEP_BYTES)
+            .map(drop)
+    }
+
     pub(crate) fn head(self, rows: &Rows, key: &[u8]) -> Result<Option<Head>, StoreError> {
         let row = rows.get(&keys::data(self.0, self.1, key))?;
         row.map(|row| value::head(rows, &row)).transpose()

@@ -4,7 +4,7 @@ use super::typed::{TypedCommand, TypedQuery};
 use crate::measure::Stopwatch;
 use crate::replica::error::{ProposeError, ReadError};
 use crate::replica::flow::admission::Admitted;
-use crate::store::{Install, Installed, Stamp, StoreError};
+use crate::store::{Cold, Install, Installed, Stamp, StoreError};
 use bytes::Bytes;
 use raft_protocol::{Entry, Index, Membership, SnapshotMeta, Term};
 use std::sync::{Arc, OnceLock, Weak};
@@ -81,8 +81,8 @@ pub(crate) struct Attempt {
     pub(crate) query: Query,
     /// It is refused while so many bytes of replies wait to be sent.
     pub(crate) max_unsent: usize,
-    /// The blocks that it has waited for.
-    pub(crate) misses: u32,
+    /// What it has waited for, each with the bytes that were loaded ahead.
+    pub(crate) misses: Vec<(Cold, u64)>,
 }
 
 /// The two forms of a query.

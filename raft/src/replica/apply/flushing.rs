@@ -38,6 +38,23 @@ impl<M: Machine> Applier<M> {
         }
     }
 
+    /// Tells the Raft task how many bytes it may propose, and measures for how long that is none.
+    pub(super) fn publish_budget(&mut self) {
+        let budget = match self.backpressure.holds_until() {
+            Some(_) => 0,
+            None => self.budget(),
+        };
+        self.shared.apply.publish_budget(budget);
+        if budget == 0 {
+            self.held_since.get_or_insert_with(now);
+        } else if let Some(since) = self.held_since.take() {
+            let (measures, held) = (&self.shared.measures, since.elapsed());
+            measures.hit(Limit::Unflushed);
+            measures.stalls.observe(held);
+            measures.spikes.note("flush-stall", held);
+        }
+    }
+
     /// The space that the next flush takes, in multiples of the limit for it. A disk that is not
     /// short yet may have less left than a full overlay needs.
     fn flush_space(&self) -> usize {
@@ -73,19 +90,12 @@ impl<M: Machine> Applier<M> {
 
     /// Flushes until something may be applied again.
     pub(super) async fn wait_for_flush(&mut self) -> Result<(), Fatal> {
-        let began = now();
-        self.shared.measures.hit(Limit::Unflushed);
         while self.must_wait() {
             world::mark!("apply: the overlay is at its hard limit");
             self.flush(true);
             let done = self.store.done().await?;
             self.done(done);
         }
-        self.shared.measures.stalls.observe(began.elapsed());
-        self.shared
-            .measures
-            .spikes
-            .note("flush-stall", began.elapsed());
         Ok(())
     }
 
@@ -103,7 +113,7 @@ impl<M: Machine> Applier<M> {
         self.flush(true);
         // Otherwise another job is running, and the next rest has to flush.
         if self.unflushed == 0 {
-            self.most_bytes = 0;
+            (self.most_bytes, self.has_had_load) = (0, false);
         }
     }
 
@@ -111,13 +121,13 @@ impl<M: Machine> Applier<M> {
     /// is set. Does nothing while another job of the store runs.
     pub(super) fn flush(&mut self, force: bool) {
         self.trace_sizes();
-        let fill = self.store.pressure();
         self.store.spare_room(self.shared.space.shortage());
         if self.store.maybe_flush(force) {
             self.in_flush = std::mem::take(&mut self.unflushed);
-            self.backpressure.flush_begins(fill);
             self.flushing = Some(now());
         }
+        let is_due = self.flushing.is_some() || self.store.is_flush_due(self.flush_due());
+        self.backpressure.note_due(is_due, now());
     }
 
     /// Reports the sizes of what must not grow without bound to the simulation's checkers.

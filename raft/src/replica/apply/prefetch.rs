@@ -2,56 +2,75 @@
 //!
 //! `apply` cannot step aside as a query does. It would read such rows one after the other, and stop
 //! its thread for each. Finding them costs a second decoding of the entry and a second lookup. So
-//! each cold block pays for a number of rows, and the search ends when few of them are cold.
+//! each cold block pays for a number of rows, and the search ends when few of them are cold. The
+//! machine's own chores are always searched, because their rows are often cold and many.
 
-use super::events::Committed;
 use super::reads::MAX_LOADS;
 use super::{Applier, Turn};
 use crate::machine::Machine;
 use crate::replica::net::wire::unwrap;
-use crate::store::{Cold, Key};
-use raft_protocol::Body;
+use crate::store::{Cold, StoreError};
+use raft_protocol::{Body, Entry};
 use std::collections::BTreeSet;
 
 /// Finding so many rows in memory takes about as long as a fast disk needs for one block.
 pub(super) const ROWS_PER_BLOCK: usize = 256;
-/// A lookup shows one cold block at a time, and a key may be sought in several runs.
-const ROUNDS: usize = 3;
-/// Most rows of one batch that are loaded, and most that earlier blocks may have paid for.
+/// A lookup shows one cold piece at a time. It may need a filter page in each of several runs, an
+/// index page and a block, and the row may lead to further ones.
+const ROUNDS: usize = 16;
+/// Most rows that earlier blocks may have paid for.
 const MAX_ROWS: usize = 16 << 10;
 
+/// The log time and the command of an entry.
+pub(super) fn command_of(entry: &Entry) -> Option<(u64, &[u8])> {
+    match &entry.body {
+        Body::Command(payload) => unwrap(&payload.0),
+        _ => None,
+    }
+}
+
 impl<M: Machine> Applier<M> {
-    pub(super) async fn prefetch(&mut self, batch: &[Committed], turn: &mut Turn) {
-        if self.store.rows_mut().has_waited() {
-            self.expect_cold(1);
-        } else if self.prefetch_rows == 0 {
-            return;
-        }
-        let commands = batch.iter().filter_map(|one| match &one.entry.body {
-            Body::Command(payload) => unwrap(&payload.0),
-            _ => None,
-        });
-        let keys = commands.flat_map(|(_, command)| self.machine.rows_of(command));
-        let mut keys: Vec<Key> = keys.take(MAX_ROWS).collect();
-        let cost = keys.len().max(batch.len());
-        self.prefetch_rows = self.prefetch_rows.saturating_sub(cost);
-        for _ in 0..ROUNDS {
-            let mut blocks = BTreeSet::new();
-            for key in std::mem::take(&mut keys) {
+    /// Takes in whether a lookup has had to wait for the disk since the last call. More will, then.
+    pub(super) fn note_cold_rows(&mut self) {
+        let has_waited = self.store.has_waited();
+        self.expect_cold(usize::from(has_waited));
+    }
+
+    /// Loads what these commands will probably read. Each comes with its log time.
+    pub(super) async fn prefetch(&mut self, mut commands: Vec<(u64, &[u8])>, turn: &mut Turn) {
+        let mut loaded = BTreeSet::new();
+        for round in 0..ROUNDS {
+            let (mut lacking, mut lookups) = (BTreeSet::new(), 0);
+            for (time_ms, command) in std::mem::take(&mut commands) {
                 turn.share().await;
+                let mut is_cold = false;
                 // Any other error shows again when the entry is applied.
-                let found = self.store.without_waiting(|rows| rows.get(&key));
-                if let Some(block) = found.err().and_then(|error| error.cold()) {
-                    blocks.insert(block);
-                    keys.push(key);
-                }
+                let mut note = |result: Result<(), StoreError>| {
+                    lookups += 1;
+                    if let Some(cold) = result.err().and_then(|error| error.cold()) {
+                        is_cold = true;
+                        lacking.insert(cold);
+                    }
+                };
+                let (machine, time_ms) = (&self.machine, time_ms.max(self.time_ms));
+                self.store.without_waiting(|rows| {
+                    let digest = rows.digest();
+                    machine.look_ahead(rows, time_ms, command, &mut note);
+                    assert!(rows.digest() == digest, "a look ahead has changed rows");
+                });
+                commands.extend(is_cold.then_some((time_ms, command)));
             }
-            if blocks.is_empty() {
+            if round == 0 {
+                self.prefetch_rows = self.prefetch_rows.saturating_sub(lookups.max(1));
+            }
+            // What is cold again does not stay in the caches.
+            lacking.retain(|cold| loaded.insert(*cold));
+            if lacking.is_empty() {
                 return;
             }
             world::mark!("apply: cold rows are loaded first");
-            self.expect_cold(blocks.len());
-            self.load_all(Vec::from_iter(blocks)).await;
+            self.expect_cold(lacking.len());
+            self.load_all(Vec::from_iter(lacking)).await;
         }
     }
 

@@ -18,13 +18,13 @@ use world::{Event, observe};
 pub(super) const MAX_WAITING_READS: usize = 16_384;
 /// Jobs that load blocks at a time. The log and the flushes need threads too.
 pub(super) const MAX_LOADS: usize = 16;
-/// From this miss on, a query is taken for a range or a long value, and more than a block is
-/// loaded: [`AHEAD`] bytes, and twice as many each time, up to sixteen times that.
-const MISSES_OF_A_RANGE: u32 = 2;
+/// A query that misses the blocks behind some that it has waited for is taken for a range or a long
+/// value. So many bytes are then loaded ahead, and twice as many each time, up to [`MAX_AHEAD`].
 const AHEAD: u64 = 64 << 10;
+const MAX_AHEAD: u64 = 1 << 20;
 /// After so many misses a query waits for the disk on this task. Otherwise it might never end, if
 /// the system's cache is smaller than what it reads.
-const MAX_MISSES: u32 = 32;
+const MAX_MISSES: usize = 32;
 
 impl<M: Machine> Applier<M> {
     /// Keeps reads until their index is applied. That may take long if the state is being rebuilt.
@@ -87,7 +87,7 @@ impl<M: Machine> Applier<M> {
         self.answer(Attempt {
             query,
             max_unsent,
-            misses: 0,
+            misses: Vec::new(),
         })
     }
 
@@ -98,8 +98,8 @@ impl<M: Machine> Applier<M> {
         }
         let (machine, time_ms, budget) = (&self.machine, self.time_ms, self.shared.flow.replies());
         let read = |rows: &Rows| read_within(machine, rows, time_ms, budget, &attempt);
-        let answer = match attempt.misses {
-            ..MAX_MISSES => self.store.without_waiting(read),
+        let answer = match attempt.misses.len() {
+            ..MAX_MISSES => self.store.without_waiting(|rows| read(rows)),
             _ => read(self.store.rows()),
         };
         match answer {
@@ -117,15 +117,16 @@ impl<M: Machine> Applier<M> {
     /// Loads a block in a task of its own, which then brings the query back.
     fn load(&self, cold: Cold, mut attempt: Attempt) {
         world::mark!("read: waits for a block of the disk");
-        let doublings = attempt.misses.checked_sub(MISSES_OF_A_RANGE);
-        let ahead = doublings.map_or(0, |doublings| AHEAD << doublings.min(4));
+        let precedes = |(earlier, ahead): &&(Cold, u64)| cold.follows(*earlier, ahead + AHEAD);
+        let earlier = attempt.misses.iter().rfind(precedes);
+        let ahead = earlier.map_or(0, |(_, ahead)| (2 * ahead).clamp(AHEAD, MAX_AHEAD));
         let load = self.store.loader(cold, ahead);
         let (shared, loads) = (self.shared.clone(), self.loads.clone());
         world::sync::spawn(async move {
             let _turn = loads.acquire().await;
             if !attempt.query.reply.is_closed() {
                 shared.disk.job(load).await;
-                attempt.misses += 1;
+                attempt.misses.push((cold, ahead));
                 shared.apply.send(Apply::Again(attempt));
             }
         });

@@ -2,6 +2,7 @@
 //! reads that wait, and limits.
 
 mod cold;
+mod resting;
 mod typed;
 
 use super::events::Asked;
@@ -123,32 +124,6 @@ fn on_a_short_disk_rows_are_flushed_early() {
 
         short(1 << 30);
         assert!(!applier.flush_due() && !applier.must_wait());
-    });
-}
-
-#[test]
-fn a_trickle_of_entries_puts_off_a_flush_unless_the_disk_is_short() {
-    block_on_test(async {
-        let (shared, mut applier, _ends) = applier(&disk("a")).await;
-        for (index, free, puts_off) in [(1, 1 << 30, true), (2, 8 << 20, false)] {
-            shared.space.note(free);
-            let due = now();
-            applier.idle_at = due;
-            applier.entries(vec![committed(index, b"")]).await.unwrap();
-            assert_eq!(applier.idle_at > due, puts_off);
-        }
-    });
-}
-
-#[test]
-fn nor_does_a_trickle_put_it_off_after_deletions() {
-    block_on_test(async {
-        let (shared, mut applier, _ends) = applier(&disk("a")).await;
-        shared.space.note(1 << 30);
-        let due = now();
-        (applier.idle_at, applier.most_bytes) = (due, 100 << 20);
-        applier.entries(vec![committed(1, b"")]).await.unwrap();
-        assert_eq!(applier.idle_at, due);
     });
 }
 

@@ -37,10 +37,12 @@ impl Consensus {
         }
     }
 
-    /// The first index such that the log from there through `last` has at most `keep_log_bytes`.
+    /// The first index such that the log from there through `last` takes about `keep_log_bytes` of
+    /// the disk.
     fn within_from_end(&self, last: Index) -> Index {
         let keep = self.shared.space.within(self.shared.options.keep_log_bytes);
-        self.core.within(last, keep)
+        let entry_bytes = keep as f64 / self.shared.log.expansion();
+        self.core.within(last, entry_bytes as usize)
     }
 
     /// Limit for the log on disk when it is kept for followers, in bytes: half of the space that

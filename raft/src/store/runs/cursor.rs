@@ -1,12 +1,14 @@
 //! Reading ranges: of one run, and of several sources of which the newest decides.
 
-use super::block;
+use super::pages::IndexPage;
 use super::run::Run;
+use super::{block, row_bytes};
 use crate::store::StoreError;
 use crate::store::cold::Reach;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A range is *long* when it has taken so many reads. It then reads ahead.
 const LONG: usize = 8;
@@ -55,15 +57,19 @@ impl<'a> Span<'a> {
 impl Run {
     /// The rows and deletion markers of a span. They share the memory of their blocks.
     pub(in crate::store) fn read<'a>(&'a self, span: Span<'a>) -> Source<'a> {
-        let first = self.index.count(|separator| separator <= span.from);
-        let end = match *span.from <= *self.index.last {
-            true => self.index.count(|separator| span.is_before_end(separator)),
+        let first = self.summary.count(|separator| separator <= span.from);
+        let end = match *span.from <= *self.summary.last {
+            true => self
+                .summary
+                .count(|separator| span.is_before_end(separator)),
             false => 0,
         };
         Box::new(Cursor {
             run: self,
             span,
-            blocks: first.saturating_sub(1)..end,
+            pages: first.saturating_sub(1)..end,
+            page: None,
+            blocks: 0..0,
             rows: VecDeque::new(),
             reads: 0,
         })
@@ -73,7 +79,10 @@ impl Run {
 struct Cursor<'a> {
     run: &'a Run,
     span: Span<'a>,
-    /// Those that are not read yet.
+    /// The pages of the index that it has not come to.
+    pages: Range<usize>,
+    /// The page that it is in, and those of its blocks that are not read yet.
+    page: Option<Arc<IndexPage>>,
     blocks: Range<usize>,
     /// What is left of the last read.
     rows: VecDeque<Row>,
@@ -82,6 +91,20 @@ struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
+    /// Goes to the next page of the index, if there is one.
+    fn turn_page(&mut self) -> Result<(), StoreError> {
+        if let Some(number) = self.span.next(&mut self.pages) {
+            let page = self.run.index_page(number, self.span.reach)?;
+            let end = match self.span.to {
+                [] => page.len(),
+                to => page.count_below(to),
+            };
+            self.blocks = page.count_through(self.span.from).saturating_sub(1)..end;
+            self.page = Some(page);
+        }
+        Ok(())
+    }
+
     /// Reads the next block. Of a long range, or a whole run as a merge reads it, it reads several.
     fn refill(&mut self) -> Result<(), StoreError> {
         let Span {
@@ -90,10 +113,14 @@ impl Cursor<'_> {
             backwards,
             reach,
         } = self.span;
+        let Some(page) = self.page.as_ref().filter(|_| !self.blocks.is_empty()) else {
+            return self.turn_page();
+        };
         let is_whole = from.is_empty() && to.is_empty() && matches!(reach, Reach::Disk);
         self.reads += 1;
         if !backwards && (is_whole || self.reads > LONG) {
-            match self.run.first_blocks(self.blocks.clone(), reach) {
+            let places = self.blocks.clone().map(|block| page.block(block));
+            match self.run.first_blocks(places, reach) {
                 // The cold block may be a later one.
                 Err(error) if error.is_cold() => {}
                 blocks => {
@@ -104,7 +131,7 @@ impl Cursor<'_> {
             }
         }
         match self.span.next(&mut self.blocks) {
-            Some(number) => self.take_rows(&self.run.recent_block(number, reach)?),
+            Some(number) => self.take_rows(&self.run.recent_block(page.block(number), reach)?),
             None => Ok(()),
         }
     }
@@ -130,7 +157,7 @@ impl Iterator for Cursor<'_> {
     type Item = Result<Row, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while self.rows.is_empty() && !self.blocks.is_empty() {
+        while self.rows.is_empty() && !(self.blocks.is_empty() && self.pages.is_empty()) {
             if let Err(error) = self.refill() {
                 return Some(Err(error));
             }
@@ -147,6 +174,7 @@ pub(in crate::store) struct Merged<'a> {
     /// Each with its next row, once that is read.
     sources: Vec<(Option<Row>, Source<'a>)>,
     backwards: bool,
+    hidden_bytes: u64,
 }
 
 impl<'a> Merged<'a> {
@@ -157,7 +185,13 @@ impl<'a> Merged<'a> {
         Merged {
             sources: newest_first.into_iter().map(|rows| (None, rows)).collect(),
             backwards: span.backwards,
+            hidden_bytes: 0,
         }
+    }
+
+    /// The [`row_bytes`] that it has passed over, because newer sources hide them.
+    pub(in crate::store) fn hidden_bytes(&self) -> u64 {
+        self.hidden_bytes
     }
 
     fn advance(&mut self) -> Result<Option<Row>, StoreError> {
@@ -174,7 +208,10 @@ impl<'a> Merged<'a> {
             };
             match order {
                 std::cmp::Ordering::Less => best = Some(head),
-                std::cmp::Ordering::Equal => *head = None,
+                std::cmp::Ordering::Equal => {
+                    let (key, value) = head.take().unwrap_or_default();
+                    self.hidden_bytes += row_bytes(key.len(), value.map_or(0, |value| value.len()));
+                }
                 std::cmp::Ordering::Greater => {}
             }
         }

@@ -1,13 +1,15 @@
 //! The names of runs, and the descriptors that are open for them.
 
+use super::index_cache::IndexCache;
 use super::unpacked::Unpacked;
+use crate::measure::StoreMeasures;
 use crate::space::Ledger;
 use crate::store::condemned::{acquit, condemn, verdict};
 use crate::store::{StoreError, StoreOptions};
 use lru::LruCache;
 use std::io;
 use std::num::NonZeroUsize;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use world::disk::{Disk, File, Open};
 use world::sync::lock;
@@ -23,10 +25,6 @@ pub(in crate::store) fn id_of(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// A filter takes at most this fraction of the memory that is left, so large ones yield first: they
-/// save fewest reads for their size.
-const FILTER_SHARE: usize = 16;
-
 /// Where the runs of a store are. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::store) struct Directory {
@@ -36,31 +34,28 @@ pub(in crate::store) struct Directory {
     pub(super) compress: bool,
     open: Arc<Mutex<LruCache<u64, File>>>,
     pub(super) unpacked: Arc<Mutex<Unpacked>>,
-    /// Bytes of the indexes and filters of all runs that exist, and their limit.
-    pub(super) memory: Arc<AtomicUsize>,
-    max_memory: usize,
+    pub(super) index_cache: Arc<IndexCache>,
+    /// See [`StoreOptions::index_page_bytes`].
+    pub(super) page_bytes: usize,
+    pub(in crate::store) measures: Arc<StoreMeasures>,
     has_condemned: Arc<AtomicBool>,
 }
 
 impl Directory {
     pub(in crate::store) fn new(disk: &Disk, options: &StoreOptions) -> Directory {
         let most = NonZeroUsize::new(options.open_files).unwrap_or(NonZeroUsize::MIN);
+        let measures = Arc::<StoreMeasures>::default();
         Directory {
             disk: disk.clone(),
             ledger: disk.into(),
             compress: options.compress,
             open: Arc::new(Mutex::new(LruCache::new(most))),
             unpacked: Arc::new(Mutex::new(Unpacked::new(options.cache_bytes))),
-            memory: Arc::default(),
-            max_memory: options.index_bytes,
+            index_cache: IndexCache::new(options.index_bytes, measures.clone()),
+            page_bytes: options.index_page_bytes,
+            measures,
             has_condemned: Arc::default(),
         }
-    }
-
-    /// Whether a filter of `bytes` may stay in memory.
-    pub(super) fn has_memory_for(&self, bytes: usize) -> bool {
-        let used = self.memory.load(Ordering::Relaxed);
-        bytes <= self.max_memory.saturating_sub(used) / FILTER_SHARE
     }
 
     /// Measures the free bytes of the disk. Blocks.

@@ -1,21 +1,21 @@
 //! A run that is open for reading.
 
 use super::block;
-use super::directory::{Directory, name_of};
-use super::index::Index;
+use super::directory::Directory;
+use super::file::RunFile;
+use super::index_cache::Slots;
+use super::pages::{FilterPage, IndexPage};
+use super::summary::{Summary, checksum};
 use crate::store::StoreError;
-use crate::store::cold::{Cold, Reach};
+use crate::store::cold::{Missed, Reach};
 use crate::store::totals::HashedKey;
 use bytes::Bytes;
-use sbbf_rs_safe::Filter;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::io::ErrorKind;
 use std::ops::Range;
-use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use world::sync::lock;
 
 /// The longest block that stays in memory, bytes.
@@ -34,51 +34,91 @@ pub(in crate::store) struct RunEntry {
     pub(in crate::store) id: u64,
     /// Offset of the index.
     pub(in crate::store) index_at: u64,
-    /// Length of the file.
+    /// Where the index ends. A summary may follow.
     pub(in crate::store) bytes: u64,
 }
 
 /// A complete run. Dropping it removes its file, unless it is [listed](Run::set_listed).
 pub(in crate::store) struct Run {
     pub(in crate::store) entry: RunEntry,
-    pub(super) index: Index,
-    /// `None`: there was no memory for it, and every lookup reads a block.
-    filter: Option<Filter>,
+    /// Length of the file.
+    pub(in crate::store) file_bytes: u64,
+    pub(super) summary: Summary,
+    index: Arc<Slots<IndexPage>>,
+    filter: Arc<Slots<FilterPage>>,
     directory: Directory,
     listed: AtomicBool,
-    recent: Mutex<Option<(usize, Bytes)>>,
+    /// The offset and the contents of the block that a range has read last.
+    recent: Mutex<Option<(u64, Bytes)>>,
 }
 
 impl Run {
-    pub(super) fn new(directory: Directory, entry: RunEntry, index: Index, filter: Filter) -> Run {
-        let filter = Some(filter).filter(|f| directory.has_memory_for(f.as_bytes().len()));
-        if filter.is_none() {
-            world::mark!("store: no memory for a filter");
-        }
-        let run = Run {
+    pub(super) fn new(
+        directory: Directory,
+        entry: RunEntry,
+        file_bytes: u64,
+        summary: Summary,
+    ) -> Run {
+        let cache = &directory.index_cache;
+        Run {
             entry,
-            index,
-            filter,
+            file_bytes,
+            index: cache.slots(summary.index_pages(), summary.memory()),
+            filter: cache.slots(summary.filter_pages(), 0),
+            summary,
             directory,
             listed: AtomicBool::new(false),
             recent: Mutex::new(None),
-        };
-        (run.directory.memory).fetch_add(run.memory(), Ordering::Relaxed);
-        run
+        }
     }
 
-    /// Opens a run of the manifest, and reads its index.
+    /// Opens a run of the manifest. Reads its summary, or else its index.
     pub(in crate::store) fn open(
         directory: &Directory,
         entry: RunEntry,
     ) -> Result<Run, StoreError> {
-        let contents = read_index(directory, entry)?;
-        let Some((index, filter)) = Index::decode(&contents, entry.index_at) else {
-            return Err(damaged(directory, entry.id, "its index does not decode"));
+        let (id, page_bytes) = (entry.id, directory.page_bytes);
+        let file = RunFile { directory, id };
+        let length = file.len()?;
+        if !(entry.index_at <= entry.bytes && entry.bytes <= length) {
+            return Err(file.damaged("it is cut short"));
+        }
+        let has_summary = length > entry.bytes;
+        let offset = match has_summary {
+            true => entry.bytes,
+            false => entry.index_at,
         };
-        let run = Run::new(directory.clone(), entry, index, filter);
+        let sealed = file.read(offset..length)?;
+        let summary = match (file.verified(offset, &sealed)?, has_summary) {
+            (contents, true) => Summary::decode(entry, &contents),
+            (Cow::Borrowed(contents), false) => Summary::of(entry, contents, page_bytes),
+            (Cow::Owned(_), false) => None,
+        };
+        let summary = summary.ok_or_else(|| file.damaged("its index does not decode"))?;
+        let run = Run::new(directory.clone(), entry, length, summary);
         run.set_listed(true);
+        if !has_summary {
+            run.cache_pages(&sealed)?;
+        }
         Ok(run)
+    }
+
+    /// Puts all pages into the cache. `index` is the index block.
+    pub(super) fn cache_pages(&self, index: &[u8]) -> Result<(), StoreError> {
+        let from_start = |offset: u64| (offset - self.entry.index_at) as usize;
+        let read = |at: Range<u64>| Ok(index[from_start(at.start)..from_start(at.end)].to_vec());
+        for page in 0..self.summary.index_pages() {
+            self.add_index_page(page, &read)?;
+        }
+        (0..self.summary.filter_pages())
+            .try_for_each(|page| self.add_filter_page(page, &read).map(drop))
+    }
+
+    fn file(&self) -> RunFile<'_> {
+        RunFile {
+            directory: &self.directory,
+            id: self.entry.id,
+        }
     }
 
     /// Says whether the manifest that a start may find lists this run.
@@ -92,21 +132,21 @@ impl Run {
 
     /// Rows, with deletion markers.
     pub(in crate::store) fn rows(&self) -> u64 {
-        self.index.rows
+        self.summary.rows
     }
 
     /// The [`row_bytes`](super::row_bytes) of all of them.
     pub(in crate::store) fn row_bytes(&self) -> u64 {
-        self.index.row_bytes
+        self.summary.row_bytes
     }
 
-    pub(in crate::store) fn blocks(&self) -> usize {
-        self.index.blocks()
+    /// Its lowest key. Empty if it has none.
+    pub(in crate::store) fn first_key(&self) -> &[u8] {
+        self.summary.first().unwrap_or_default()
     }
 
-    /// Bytes of memory.
-    pub(in crate::store) fn memory(&self) -> usize {
-        self.index.memory() + self.filter.as_ref().map_or(0, |f| f.as_bytes().len())
+    pub(in crate::store) fn index_pages(&self) -> usize {
+        self.summary.index_pages()
     }
 
     /// `None`: nothing about this key. `Some(None)`: a deletion marker.
@@ -115,16 +155,11 @@ impl Run {
         key: HashedKey<'_>,
         reach: Reach,
     ) -> Result<Option<Option<Bytes>>, StoreError> {
-        if (self.filter.as_ref()).is_some_and(|filter| !filter.contains_hash(key.hash)) {
-            return Ok(None);
-        }
-        let before = self.index.count(|separator| separator <= key.bytes);
-        let Some(number) = before.checked_sub(1) else {
+        let Some(Range { start, end }) = self.block_of(key, reach)? else {
             return Ok(None);
         };
-        let Range { start, end } = self.bytes_of(number);
         if end - start > MAX_RECENT as u64 {
-            let contents = self.block(number, reach)?;
+            let contents = self.block(start..end, reach)?;
             // A short value must not keep the whole block in memory.
             return self.find(&contents, key.bytes, |value| {
                 match value.len() < contents.len() / 2 {
@@ -133,15 +168,15 @@ impl Run {
                 }
             });
         }
-        let (unpacked, name) = (&self.directory.unpacked, (self.entry.id, number));
+        let (unpacked, name) = (&self.directory.unpacked, (self.entry.id, start));
         let kept = lock(unpacked).get(name);
         if let Some(contents) = kept {
             return self.find(&contents, key.bytes, Bytes::copy_from_slice);
         }
         SCRATCH.with_borrow_mut(|scratch| {
             let sealed = &mut scratch[..(end - start) as usize];
-            self.fill(sealed, number, reach)?;
-            let contents = verified(&self.directory, self.entry.id, start, sealed)?;
+            self.fill_blocks(sealed, start..end, reach)?;
+            let contents = self.file().verified(start, sealed)?;
             let found = self.find(&contents, key.bytes, Bytes::copy_from_slice);
             if let Cow::Owned(contents) = contents
                 && contents.len() <= MAX_RECENT
@@ -150,6 +185,26 @@ impl Run {
             }
             found
         })
+    }
+
+    /// The only block that may have a key.
+    fn block_of(&self, key: HashedKey<'_>, reach: Reach) -> Result<Option<Range<u64>>, StoreError> {
+        if !(self.first_key()..=&self.summary.last[..]).contains(&key.bytes) {
+            return Ok(None);
+        }
+        let (page, bucket) = self.summary.bucket_of(key.hash);
+        let ask = |filter: &Arc<FilterPage>| filter.may_contain(bucket, key.hash);
+        let may_have = match self.filter.with(page, ask) {
+            Some(may_have) => may_have,
+            None => ask(&self.read_filter_page(page, reach)?),
+        };
+        let pages = may_have.then(|| self.summary.count(|separator| separator <= key.bytes));
+        let Some(page) = pages.and_then(|pages| pages.checked_sub(1)) else {
+            return Ok(None);
+        };
+        let page = self.index_page(page, reach)?;
+        let block = page.count_through(key.bytes).checked_sub(1);
+        Ok(block.map(|block| page.block(block)))
     }
 
     /// Like [`Run::get`], in the contents of a block.
@@ -172,162 +227,190 @@ impl Run {
         Ok(None)
     }
 
-    /// Reads and verifies a block, and returns its contents.
-    pub(in crate::store) fn block(&self, block: usize, reach: Reach) -> Result<Bytes, StoreError> {
-        Ok(self.first_blocks(block..block + 1, reach)?.remove(0))
+    /// A page of the index, from the cache or else from the file.
+    pub(super) fn index_page(
+        &self,
+        page: usize,
+        reach: Reach,
+    ) -> Result<Arc<IndexPage>, StoreError> {
+        match self.index.with(page, Arc::clone) {
+            Some(found) => Ok(found),
+            None => self.read_index_page(page, reach),
+        }
     }
 
-    /// Like [`Run::block`] for the first of these, as many as one read of [`BULK`] bytes brings.
+    fn read_index_page(&self, page: usize, reach: Reach) -> Result<Arc<IndexPage>, StoreError> {
+        let read = self.add_index_page(page, &|at| self.bytes(at, reach, Missed::Index(page)));
+        read.inspect(|_| self.directory.measures.index_misses.add(1))
+    }
+
+    fn read_filter_page(&self, page: usize, reach: Reach) -> Result<Arc<FilterPage>, StoreError> {
+        let read = self.add_filter_page(page, &|at| self.bytes(at, reach, Missed::Filter(page)));
+        read.inspect(|_| self.directory.measures.index_misses.add(1))
+    }
+
+    fn bytes(&self, at: Range<u64>, reach: Reach, missed: Missed) -> Result<Vec<u8>, StoreError> {
+        let mut bytes = vec![0; (at.end - at.start) as usize];
+        self.file().fill(&mut bytes, at.start, reach, missed)?;
+        Ok(bytes)
+    }
+
+    fn add_index_page(&self, page: usize, read: Reader<'_>) -> Result<Arc<IndexPage>, StoreError> {
+        Ok(self.index.insert(page, self.decode_index_page(page, read)?))
+    }
+
+    fn decode_index_page(&self, page: usize, read: Reader<'_>) -> Result<IndexPage, StoreError> {
+        let at = self.summary.index_page(page);
+        let (separators, places) = (read(at.separators.clone())?, read(at.places.clone())?);
+        if checksum(self.entry.id, at.places.start, &[&separators, &places]) != at.sum {
+            return Err(self.file().mismatch("index page", at.places.start));
+        }
+        let decoded = IndexPage::decode(&at, &separators, &places);
+        decoded.ok_or_else(|| self.file().damaged("its index does not decode"))
+    }
+
+    fn add_filter_page(
+        &self,
+        page: usize,
+        read: Reader<'_>,
+    ) -> Result<Arc<FilterPage>, StoreError> {
+        let (at, sum) = self.summary.filter_page(page);
+        let bytes = read(at.clone())?;
+        let is_intact = checksum(self.entry.id, at.start, &[&bytes]) == sum;
+        match FilterPage::decode(&bytes).filter(|_| is_intact) {
+            Some(decoded) => Ok(self.filter.insert(page, decoded)),
+            None => Err(self.file().mismatch("filter page", at.start)),
+        }
+    }
+
+    /// Reads and verifies a block, and returns its contents.
+    fn block(&self, block: Range<u64>, reach: Reach) -> Result<Bytes, StoreError> {
+        Ok(self.first_blocks([block].into_iter(), reach)?.remove(0))
+    }
+
+    /// Like [`Run::block`] for the first of some consecutive blocks, as many as one read of
+    /// [`BULK`] bytes brings.
     pub(super) fn first_blocks(
         &self,
-        blocks: Range<usize>,
+        places: impl Iterator<Item = Range<u64>> + Clone,
         reach: Reach,
     ) -> Result<Vec<Bytes>, StoreError> {
-        let (first, start) = (blocks.start, self.bytes_of(blocks.start).start);
-        let places = blocks.map(|block| self.bytes_of(block));
+        let start = places.clone().next().map_or(0, |first| first.start);
         let places = places.take_while(|place| place.start == start || place.end <= start + BULK);
         let end = places.clone().last().map_or(start, |place| place.end);
         let mut all = vec![0; (end - start) as usize];
-        self.fill(&mut all, first, reach)?;
+        self.fill_blocks(&mut all, start..end, reach)?;
         let all = Bytes::from(all);
         let contents = |place: Range<u64>| {
             let sealed = &all[(place.start - start) as usize..(place.end - start) as usize];
-            Ok(
-                match verified(&self.directory, self.entry.id, place.start, sealed)? {
-                    Cow::Borrowed(contents) => all.slice_ref(contents),
-                    Cow::Owned(contents) => contents.into(),
-                },
-            )
+            Ok(match self.file().verified(place.start, sealed)? {
+                Cow::Borrowed(contents) => all.slice_ref(contents),
+                Cow::Owned(contents) => contents.into(),
+            })
         };
         places.map(contents).collect()
     }
 
-    /// Reads the file from the beginning of a block on.
-    fn fill(&self, into: &mut [u8], block: usize, reach: Reach) -> Result<(), StoreError> {
-        let (run, offset) = (self.entry.id, self.bytes_of(block).start);
-        read(&self.directory, run, offset, into, reach).map_err(|error| match error {
-            StoreError::Io { path, source } if source.kind() == ErrorKind::WouldBlock => {
-                Cold { run, block }.into_error(path)
-            }
-            error => error,
-        })
-    }
-
-    /// Brings a block, and `ahead` bytes behind it, into the system's cache. An error shows again
-    /// when the block is read. Blocks.
-    pub(in crate::store) fn load(&self, block: usize, ahead: u64) {
-        let Range { start, end } = self.bytes_of(block);
-        let mut bytes = vec![0; ((end + ahead).min(self.entry.index_at) - start) as usize];
-        let file = self.directory.file(self.entry.id);
-        let _ = file.and_then(|file| file.read_exact_at(&mut bytes, start));
-    }
-
-    fn bytes_of(&self, block: usize) -> Range<u64> {
-        let offset = |block| self.index.offset(block).unwrap_or(self.entry.index_at);
-        offset(block)..offset(block + 1)
+    fn fill_blocks(&self, into: &mut [u8], at: Range<u64>, reach: Reach) -> Result<(), StoreError> {
+        let Range { start, end } = at;
+        (self.file()).fill(into, start, reach, Missed::Blocks { start, end })
     }
 
     /// Like [`Run::block`], and keeps the block for the next call. Ranges that are read one after
     /// the other often lie in one block: those of thousands of small shards do.
-    pub(super) fn recent_block(&self, number: usize, reach: Reach) -> Result<Bytes, StoreError> {
-        if let Some((_, contents)) = lock(&self.recent).as_ref().filter(|(n, _)| *n == number) {
+    pub(super) fn recent_block(&self, at: Range<u64>, reach: Reach) -> Result<Bytes, StoreError> {
+        let start = at.start;
+        if let Some((_, contents)) = lock(&self.recent).as_ref().filter(|(n, _)| *n == start) {
             return Ok(contents.clone());
         }
-        let contents = self.block(number, reach)?;
+        let contents = self.block(at, reach)?;
         if contents.len() <= MAX_RECENT {
-            *lock(&self.recent) = Some((number, contents.clone()));
+            *lock(&self.recent) = Some((start, contents.clone()));
         }
         Ok(contents)
     }
 
-    /// Reads and verifies the index, which only a start needs from the disk.
+    /// Brings what a read has missed into the caches, and `ahead` bytes behind missed blocks. An
+    /// error shows again when the read is repeated. Blocks.
+    pub(in crate::store) fn load(&self, missed: Missed, ahead: u64) {
+        self.directory.measures.loads.add(1);
+        let _ = match missed {
+            Missed::Index(page) => self.read_index_page(page, Reach::Disk).map(drop),
+            Missed::Filter(page) => self.read_filter_page(page, Reach::Disk).map(drop),
+            Missed::Blocks { start, end } => {
+                let end = (end + ahead).min(self.entry.index_at);
+                self.file().read(start..end).map(drop)
+            }
+        };
+    }
+
+    /// Reads and verifies the blocks of an index page, and returns their bytes in the file.
+    pub(in crate::store) fn verify_blocks(&self, page: usize) -> Result<u64, StoreError> {
+        let index = self.decode_index_page(page, &|at| self.file().read(at))?;
+        let mut done = 0;
+        while done < index.len() {
+            let places = (done..index.len()).map(|block| index.block(block));
+            done += self.first_blocks(places, Reach::Disk)?.len();
+        }
+        let Range { start, end } = self.summary.index_page(page).blocks;
+        Ok(end - start)
+    }
+
+    /// Reads and verifies the index and the summary, which the cache and the run may never need
+    /// again before a start.
     pub(in crate::store) fn verify_index(&self) -> Result<(), StoreError> {
-        read_index(&self.directory, self.entry).map(drop)
+        let RunEntry {
+            index_at, bytes, ..
+        } = self.entry;
+        let mut blocks = [index_at..bytes, bytes..self.file_bytes].into_iter();
+        blocks.try_for_each(|block| match block.is_empty() {
+            true => Ok(()),
+            false => self.file().verify(block),
+        })
     }
 
     /// The error for a block that passes its checksum and is no sequence of rows.
     pub(super) fn torn(&self) -> StoreError {
-        damaged(&self.directory, self.entry.id, "a block ends inside a row")
+        self.file().damaged("a block ends inside a row")
     }
 }
 
+/// Returns some bytes of the file of a run.
+type Reader<'a> = &'a dyn Fn(Range<u64>) -> Result<Vec<u8>, StoreError>;
+
 impl Drop for Run {
     fn drop(&mut self) {
-        (self.directory.memory).fetch_sub(self.memory(), Ordering::Relaxed);
         if !self.is_listed() {
             self.directory.remove(self.entry.id);
         }
     }
 }
 
-pub(super) fn path(directory: &Directory, id: u64) -> PathBuf {
-    directory.disk.path(&name_of(id))
-}
-
-/// Reads and verifies the last block of a run, and returns its contents.
-fn read_index(directory: &Directory, entry: RunEntry) -> Result<Vec<u8>, StoreError> {
-    let length = directory.file(entry.id).and_then(|file| file.len());
-    let length = length.map_err(|error| unreadable(directory, entry.id, error))?;
-    if entry.bytes.max(entry.index_at) > length {
-        return Err(damaged(directory, entry.id, "it is cut short"));
-    }
-    let mut sealed = vec![0; entry.bytes.saturating_sub(entry.index_at) as usize];
-    read(
-        directory,
-        entry.id,
-        entry.index_at,
-        &mut sealed,
-        Reach::Disk,
-    )?;
-    verified(directory, entry.id, entry.index_at, &sealed).map(Cow::into_owned)
-}
-
-fn read(
-    directory: &Directory,
-    id: u64,
-    offset: u64,
-    into: &mut [u8],
-    reach: Reach,
-) -> Result<(), StoreError> {
-    let read = directory.file(id).and_then(|file| match reach {
-        Reach::Disk => file.read_exact_at(into, offset),
-        Reach::Cache => file.read_cached_at(into, offset),
-    });
-    read.map_err(|error| unreadable(directory, id, error))
-}
-
-fn unreadable(directory: &Directory, id: u64, error: std::io::Error) -> StoreError {
-    match error.kind() {
-        ErrorKind::NotFound => damaged(directory, id, "it is missing"),
-        ErrorKind::UnexpectedEof => damaged(directory, id, "it is cut short"),
-        _ => StoreError::from_io(&path(directory, id), error),
-    }
-}
-
-/// The contents of the block that was read at `offset` of a run.
-fn verified<'a>(
-    directory: &Directory,
-    id: u64,
-    offset: u64,
-    sealed: &'a [u8],
-) -> Result<Cow<'a, [u8]>, StoreError> {
-    block::unseal(sealed, block::seed(id, offset))
-        .map_err(|why| damaged(directory, id, &format!("the block at {offset} {why}")))
-}
-
-/// Also notes the damage on the disk: a start reads only the indexes, and may not find it again.
-fn damaged(directory: &Directory, id: u64, reason: &str) -> StoreError {
-    let error = StoreError::Damaged {
-        path: path(directory, id),
-        reason: reason.to_owned(),
+/// Reads the filters of the runs that still exist, and then their indexes, until the cache is full
+/// or this is cancelled. In sequence that takes a fraction of what lookups would wait. Blocks.
+pub(in crate::store) fn preload(runs: &[Weak<Run>], cancel: &AtomicBool) -> Result<(), StoreError> {
+    let goes_on = |Run { directory, .. }: &Run| {
+        directory.index_cache.has_room_for(directory.page_bytes) && !cancel.load(Ordering::Relaxed)
     };
-    directory.condemn(id, &error.to_string());
-    error
+    for run in runs.iter().filter_map(Weak::upgrade) {
+        let lacking = (0..run.summary.filter_pages()).filter(|page| !run.filter.has(*page));
+        for page in lacking.take_while(|_| goes_on(&run)) {
+            run.add_filter_page(page, &|at| run.file().read(at))?;
+        }
+    }
+    for run in runs.iter().filter_map(Weak::upgrade) {
+        let lacking = (0..run.summary.index_pages()).filter(|page| !run.index.has(*page));
+        for page in lacking.take_while(|_| goes_on(&run)) {
+            run.add_index_page(page, &|at| run.file().read(at))?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::runs::name_of;
     use world::disk::SimDisk;
 
     #[test]

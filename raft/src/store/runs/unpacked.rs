@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use lru::LruCache;
 
-/// The id of a run, and the number of a block in it.
-type Name = (u64, usize);
+/// The id of a run, and the offset of a block in it.
+type Name = (u64, u64);
 
 pub(super) struct Unpacked {
     blocks: LruCache<Name, Bytes>,

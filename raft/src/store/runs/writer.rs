@@ -1,11 +1,13 @@
 //! Writes a run.
 
 use super::directory::{Directory, name_of};
-use super::index::{self, Index};
-use super::run::{Run, RunEntry, path};
+use super::index::Index;
+use super::run::{Run, RunEntry};
+use super::summary::Summary;
 use super::{block, row_bytes};
 use crate::store::StoreError;
 use crate::store::totals::HashedKey;
+use world::codec::encode;
 use world::disk::{File, Open};
 
 /// A block ends before the row that would make it longer than this. A read verifies a whole block.
@@ -20,6 +22,9 @@ const MAX_UNTRIED: u32 = 15;
 const WRITE_BYTES: usize = 256 << 10;
 /// Bytes between two syncs. With more, the log's next sync would wait for them.
 const SYNC_BYTES: u64 = 2 << 20;
+
+/// An index of more than so many pages gets a summary. A start reads a shorter one whole.
+const SUMMARIZED_PAGES: usize = 2;
 
 /// How much of the disk a writer may take.
 #[derive(Clone, Copy)]
@@ -56,7 +61,7 @@ impl RunWriter {
     ) -> Result<RunWriter, StoreError> {
         let id = world::random::random_u64();
         let file = directory.disk.open(&name_of(id), Open::CreateNew);
-        let file = file.map_err(|e| StoreError::from_io(&path(directory, id), e))?;
+        let file = file.map_err(|e| StoreError::from_io(&directory.disk.path(&name_of(id)), e))?;
         Ok(RunWriter {
             directory: directory.clone(),
             id,
@@ -108,23 +113,32 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Writes the index and syncs the file. Its name is not durable yet.
+    /// Writes the index and its summary, and syncs the file. Its name is not durable yet.
     pub(in crate::store) fn finish(mut self) -> Result<Run, StoreError> {
         self.end_block();
-        let (index_at, filter) = (self.file_bytes(), index::filter(&self.hashes));
-        let seed = block::seed(self.id, index_at);
-        self.buffer.extend_from_slice(&self.index.encode(&filter));
-        block::seal(&mut self.buffer, self.sealed, seed, false);
+        let (id, index_at, page_bytes) = (self.id, self.file_bytes(), self.directory.page_bytes);
+        let index = std::mem::take(&mut self.index).encode(&std::mem::take(&mut self.hashes));
+        self.add_plain_block(&index);
+        let entry = RunEntry {
+            id,
+            index_at,
+            bytes: self.file_bytes(),
+        };
+        let summary = Summary::of(entry, &index, page_bytes).expect("it is that of this run");
+        if index.len() > SUMMARIZED_PAGES * page_bytes {
+            self.add_plain_block(&encode(&summary));
+        }
         self.write(0)?;
         self.file = None;
-        let entry = RunEntry {
-            id: self.id,
-            index_at,
-            bytes: self.written,
-        };
-        let mut index = std::mem::take(&mut self.index);
-        index.shrink();
-        Ok(Run::new(self.directory.clone(), entry, index, filter))
+        let run = Run::new(self.directory.clone(), entry, self.written, summary);
+        run.cache_pages(&index).map(|()| run)
+    }
+
+    fn add_plain_block(&mut self, contents: &[u8]) {
+        let seed = block::seed(self.id, self.file_bytes());
+        self.buffer.extend_from_slice(contents);
+        block::seal(&mut self.buffer, self.sealed, seed, false);
+        self.sealed = self.buffer.len();
     }
 
     fn end_block(&mut self) {
@@ -143,7 +157,8 @@ impl RunWriter {
 
     /// Writes the blocks, which are all sealed, and syncs if that leaves `unsynced` bytes or more.
     fn write(&mut self, unsynced: u64) -> Result<(), StoreError> {
-        let (path, bytes) = (path(&self.directory, self.id), self.buffer.len() as u64);
+        let path = self.directory.disk.path(&name_of(self.id));
+        let bytes = self.buffer.len() as u64;
         if let Room::Leaving(free) = self.room {
             self.directory.check_free(free.saturating_add(bytes))?;
         }

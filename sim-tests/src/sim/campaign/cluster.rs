@@ -106,8 +106,10 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.store.reserve_bytes = disk / if fills_disks { 4 } else { 8 };
         replica.log.segment_bytes = replica.log.segment_bytes.min(disk / 8);
     }
-    if options.no_filters {
-        replica.store.index_bytes = 0;
+    if options.tiny_caches {
+        let own = replica.node as usize % 3;
+        replica.store.index_bytes = [0, 2 << 10, 8 << 10][own];
+        replica.store.index_page_bytes = [256, 32, 64][own];
     }
     replica.max_append_bytes = options.append_bytes;
     if options.uncommitted_kib > 0 {

@@ -51,27 +51,7 @@ impl Keys {
             self.free_cut_pages(feeds, rows, target, locked)?;
         }
         let mut counters = self.counters(shard);
-        let due = |index, until_ms| {
-            let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
-            let front = self.copies[&shard].front(index);
-            let passed = if shards.level() >= REFINED_EXPIRY {
-                PASSED_LOCKS
-            } else {
-                usize::MAX
-            };
-            front.free_deadlines(
-                rows,
-                locked,
-                passed,
-                &from,
-                &to,
-                Threshold::ExpiredKeys.get(),
-            )
-        };
-        let mut expired = due(DEADLINES, at.time_ms)?;
-        if expired.is_empty() && target.now.unix_ms > 0 {
-            expired = due(DATES, target.now.unix_ms)?;
-        }
+        let expired = self.due_deadlines(rows, target, locked)?;
         let first_grave = &self.copies[&shard].first_grave;
         target.pages().reap(rows, first_grave, &mut counters)?;
         let is_unchanged = expired.is_empty() && counters == self.counters(shard);
@@ -113,6 +93,51 @@ impl Keys {
         rows.put(&keys::counters(shard), &counters.to_row())?;
         self.summary_mut(shard).counters = counters;
         Ok(Ack::Done)
+    }
+
+    /// The rows of the deadlines whose keys one step deletes.
+    fn due_deadlines(
+        &self,
+        rows: &Rows,
+        target: Target,
+        locked: Locked<'_>,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        let due = |index, until_ms| {
+            let (from, to) = keys::deadlines(target.shard, target.generation, index, until_ms);
+            let passed = match target.level >= REFINED_EXPIRY {
+                true => PASSED_LOCKS,
+                false => usize::MAX,
+            };
+            let (front, count) = (
+                self.copies[&target.shard].front(index),
+                Threshold::ExpiredKeys.get(),
+            );
+            front.free_deadlines(rows, locked, passed, &from, &to, count)
+        };
+        match due(DEADLINES, target.now.log_ms)? {
+            none if none.is_empty() && target.now.unix_ms > 0 => due(DATES, target.now.unix_ms),
+            expired => Ok(expired),
+        }
+    }
+
+    /// Reads the rows that the next step would delete, and hands `note` the result for each key.
+    pub(crate) fn read_expired(
+        &self,
+        rows: &Rows,
+        target: Target,
+        locked: Locked<'_>,
+        note: &mut dyn FnMut(Result<(), StoreError>),
+    ) -> Result<(), StoreError> {
+        note((target.pages()).read_reaped(rows, &self.copies[&target.shard].first_grave));
+        for (row, _) in self.due_deadlines(rows, target, locked)? {
+            if let Some((_, key)) = keys::deadline_in(&row) {
+                note(read_rows_of(
+                    rows,
+                    &keys::data(target.shard, target.generation, key),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The earliest time in an index of deadlines ([`DEADLINES`] or [`DATES`]), of all shards that
@@ -174,6 +199,15 @@ impl Keys {
         }
         Ok(next)
     }
+}
+
+/// Reads the row of a key, and its rows in the indexes of deadlines.
+fn read_rows_of(rows: &Rows, data: &[u8]) -> Result<(), StoreError> {
+    let Some(row) = rows.get(data)? else {
+        return Ok(());
+    };
+    let mut deadlines = keys::indices(value::head(rows, &row)?.due(), data);
+    deadlines.try_for_each(|row| rows.get(&row).map(drop))
 }
 
 /// Removes up to so many expired fields of a hash that goes on living, and returns their number.

@@ -85,12 +85,13 @@ fn after_one_cold_row_entries_wait_for_the_disk_no_more() {
         applier.entries(entries(2, 3)).await.unwrap();
         applier.entries(entries(3, 100)).await.unwrap();
         assert_eq!(applier.store.applied_index(), 99);
-        assert!(!applier.store.rows_mut().has_waited());
+        assert!(!applier.store.has_waited());
+        assert_eq!(applier.store.measures().blocking_reads.get(), 1);
 
         applier.prefetch_rows = 0;
         let unexpected = vec![committed(100, &key(0))];
         applier.entries(unexpected).await.unwrap();
-        assert!(applier.store.rows_mut().has_waited());
+        assert!(applier.store.has_waited());
     });
 }
 
@@ -108,5 +109,19 @@ fn a_single_cold_row_has_only_a_few_warm_ones_looked_up_twice() {
         let last = left.iter().position(|rows| *rows == 0);
         assert_eq!(last, Some(ROWS_PER_BLOCK - 1));
         assert_eq!(left.last(), Some(&0));
+    });
+}
+
+#[test]
+fn a_chore_waits_for_no_row_although_none_was_cold_before() {
+    block_on_test(async {
+        let (mut applier, _ends) = cold_and_warm(8).await;
+        applier.store.rows_mut().put(b"chore", b"disk").unwrap();
+        applier.store.applied(2, 1, 1);
+        applier.flush(true);
+        applier.store.done().await.unwrap();
+        applier.entries(vec![committed(3, b"chore")]).await.unwrap();
+        assert!(!applier.store.has_waited());
+        assert_eq!(applier.store.measures().loads.get(), 1);
     });
 }
