@@ -13,7 +13,7 @@ use std::time::Duration;
 use world::disk::{SimDisk, SimDiskOptions};
 
 /// A state machine whose commands change nothing, and look up the row with their bytes as its key.
-/// A query is the key of a row; an empty one means "key".
+/// A query has keys with spaces between them, and gets the row of the last. An empty one is "key".
 pub(super) struct NoopMachine;
 
 impl Machine for NoopMachine {
@@ -36,8 +36,9 @@ impl Machine for NoopMachine {
         key.starts_with(b"chore")
     }
     fn read(&self, rows: &Rows, _: u64, query: &[u8]) -> Result<Bytes, StoreError> {
-        let key = if query.is_empty() { b"key" } else { query };
-        Ok(rows.get(key)?.unwrap_or_default())
+        let keys = if query.is_empty() { b"key" } else { query };
+        let found = (keys.split(|byte| *byte == b' ')).try_fold(None, |_, key| rows.get(key))?;
+        Ok(found.unwrap_or_default())
     }
     fn least_answer(&self, rows: &Rows, query: &[u8]) -> Result<usize, StoreError> {
         Ok(self.read(rows, 0, query)?.len())

@@ -3,10 +3,12 @@
 
 use super::machine::KvMachine;
 use crate::features::keys::changes::Changes;
+use crate::features::keys::read_ahead::read_rows_of;
 use crate::formats::command::Command;
-use crate::formats::{sets, value};
+use crate::formats::sets;
+use crate::formats::target::Target;
 use kv_wire::api::{Op, check_write};
-use kv_wire::execute;
+use kv_wire::{execute, slot};
 use raft::store::{Rows, StoreError};
 
 /// A command that deletes expired keys has no more bytes than this.
@@ -49,8 +51,8 @@ impl KvMachine {
         }
         let plain = sets.iter().flatten().map(|set| set.key);
         for key in plain.chain(command.keys().into_iter().map(|key| &key[..])) {
-            if let Some((_, row)) = self.shards.row_of(key) {
-                note(rows.get(&row).map(drop));
+            if let Some(target) = self.target_of(key, time_ms) {
+                read_rows_of(rows, &target, key, note);
             }
         }
         for op in command.ops() {
@@ -58,18 +60,23 @@ impl KvMachine {
         }
     }
 
+    /// The copy of the shard of a key, if that is here.
+    fn target_of(&self, key: &[u8], time_ms: u64) -> Option<Target> {
+        let shard = slot::shard(key, self.shards.total());
+        let here = self.shards.get(shard)?;
+        Some(self.shards.target(shard, here, here.time(time_ms), 0))
+    }
+
     /// Executes an operation on a key that has pages, and discards its changes. Only that finds the
     /// pages which it needs.
     fn read_pages(&self, rows: &mut Rows, time_ms: u64, op: &Op) -> Result<(), StoreError> {
         let ops = std::slice::from_ref(op);
         for key in op.key_list() {
-            if let Some((shard, row)) = self.shards.row_of(key)
-                && let Some(here) = self.shards.get(shard)
-                && let Some(stored) = rows.get(&row)?
-                && value::head(rows, &stored)?.value.paged().is_some()
+            if let Some(target) = self.target_of(key, time_ms)
+                && let Some(head) = target.pages().head(rows, key)?
+                && head.value.paged().is_some()
                 && check_write(ops).is_ok()
             {
-                let target = self.shards.target(shard, here, here.time(time_ms), 0);
                 return execute::all(&mut Changes::new(rows, target), ops).map(drop);
             }
         }

@@ -83,6 +83,8 @@ pub(crate) struct Attempt {
     pub(crate) max_unsent: usize,
     /// What it has waited for, each with the bytes that were loaded ahead.
     pub(crate) misses: Vec<(Cold, u64)>,
+    /// How many of those it had waited for before.
+    pub(crate) repeated_misses: usize,
 }
 
 /// The two forms of a query.

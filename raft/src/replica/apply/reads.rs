@@ -22,9 +22,11 @@ pub(super) const MAX_LOADS: usize = 16;
 /// value. So many bytes are then loaded ahead, and twice as many each time, up to [`MAX_AHEAD`].
 const AHEAD: u64 = 64 << 10;
 const MAX_AHEAD: u64 = 1 << 20;
-/// After so many misses a query waits for the disk on this task. Otherwise it might never end, if
-/// the system's cache is smaller than what it reads.
-const MAX_MISSES: usize = 32;
+/// After so many misses a query waits for the disk on this task, because each repeats all its work.
+const MAX_MISSES: usize = 1024;
+/// So it does after so many misses of what was loaded for it before. Otherwise it might never end,
+/// if the system's cache is smaller than what it reads.
+const MAX_REPEATED_MISSES: usize = 32;
 
 impl<M: Machine> Applier<M> {
     /// Keeps reads until their index is applied. That may take long if the state is being rebuilt.
@@ -88,6 +90,7 @@ impl<M: Machine> Applier<M> {
             query,
             max_unsent,
             misses: Vec::new(),
+            repeated_misses: 0,
         })
     }
 
@@ -98,9 +101,11 @@ impl<M: Machine> Applier<M> {
         }
         let (machine, time_ms, budget) = (&self.machine, self.time_ms, self.shared.flow.replies());
         let read = |rows: &Rows| read_within(machine, rows, time_ms, budget, &attempt);
-        let answer = match attempt.misses.len() {
-            ..MAX_MISSES => self.store.without_waiting(|rows| read(rows)),
-            _ => read(self.store.rows()),
+        let steps_aside =
+            attempt.misses.len() < MAX_MISSES && attempt.repeated_misses < MAX_REPEATED_MISSES;
+        let answer = match steps_aside {
+            true => self.store.without_waiting(|rows| read(rows)),
+            false => read(self.store.rows()),
         };
         match answer {
             Ok(answer) => {
@@ -120,6 +125,8 @@ impl<M: Machine> Applier<M> {
         let precedes = |(earlier, ahead): &&(Cold, u64)| cold.follows(*earlier, ahead + AHEAD);
         let earlier = attempt.misses.iter().rfind(precedes);
         let ahead = earlier.map_or(0, |(_, ahead)| (2 * ahead).clamp(AHEAD, MAX_AHEAD));
+        let is_repeated = attempt.misses.iter().any(|(earlier, _)| *earlier == cold);
+        attempt.repeated_misses += usize::from(is_repeated);
         let load = self.store.loader(cold, ahead);
         let (shared, loads) = (self.shared.clone(), self.loads.clone());
         world::sync::spawn(async move {

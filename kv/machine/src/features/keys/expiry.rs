@@ -2,6 +2,7 @@
 //! from its deadline on, whether its rows are deleted or not.
 
 use super::changes::Changes;
+use super::read_ahead::read_rows_of;
 use super::{Keys, cuts};
 use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Report;
@@ -131,10 +132,8 @@ impl Keys {
         note((target.pages()).read_reaped(rows, &self.copies[&target.shard].first_grave));
         for (row, _) in self.due_deadlines(rows, target, locked)? {
             if let Some((_, key)) = keys::deadline_in(&row) {
-                note(read_rows_of(
-                    rows,
-                    &keys::data(target.shard, target.generation, key),
-                ));
+                read_rows_of(rows, &target, key, note);
+                note(absence::last_deleted(rows, &target, absence::bucket(key)).map(drop));
             }
         }
         Ok(())
@@ -199,15 +198,6 @@ impl Keys {
         }
         Ok(next)
     }
-}
-
-/// Reads the row of a key, and its rows in the indexes of deadlines.
-fn read_rows_of(rows: &Rows, data: &[u8]) -> Result<(), StoreError> {
-    let Some(row) = rows.get(data)? else {
-        return Ok(());
-    };
-    let mut deadlines = keys::indices(value::head(rows, &row)?.due(), data);
-    deadlines.try_for_each(|row| rows.get(&row).map(drop))
 }
 
 /// Removes up to so many expired fields of a hash that goes on living, and returns their number.

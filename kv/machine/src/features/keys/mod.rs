@@ -16,6 +16,7 @@ mod lists;
 mod paged;
 pub(crate) mod peeked;
 pub(crate) mod plain;
+pub(crate) mod read_ahead;
 pub(crate) mod reading;
 pub(crate) mod returns;
 mod sizes;

@@ -23,9 +23,9 @@ async fn cold_and_warm(cached_reads: usize) -> (Applier<NoopMachine>, Receivers)
     (applier, ends)
 }
 
-fn ask(applier: &mut Applier<NoopMachine>, key: &'static str) -> Answer {
+fn ask(applier: &mut Applier<NoopMachine>, keys: &str) -> Answer {
     let (reply, answer) = oneshot::channel();
-    let query = Query::new(Asked::Bytes(key.into()), reply);
+    let query = Query::new(Asked::Bytes(keys.to_owned().into()), reply);
     applier.read(query).unwrap();
     answer
 }
@@ -61,7 +61,24 @@ fn a_read_ends_also_when_the_cache_keeps_nothing() {
     block_on_test(async {
         let (mut applier, _ends) = cold_and_warm(0).await;
         let cold = ask(&mut applier, "cold");
-        assert_eq!(until(&mut applier, cold).await, ("disk".into(), 32));
+        assert_eq!(until(&mut applier, cold).await, ("disk".into(), 33));
+    });
+}
+
+#[test]
+fn a_read_of_many_cold_rows_steps_aside_for_each() {
+    block_on_test(async {
+        let (mut applier, _ends) = cold_and_warm(200).await;
+        let keys = Vec::from_iter((10..80).rev().map(|n| n.to_string()));
+        for key in &keys {
+            (applier.store.rows_mut().put(key.as_bytes(), &[7; 5000])).unwrap();
+        }
+        applier.store.applied(2, 1, 1);
+        applier.flush(true);
+        applier.store.done().await.unwrap();
+        let cold = ask(&mut applier, &keys.join(" "));
+        assert_eq!(until(&mut applier, cold).await.1, 70);
+        assert!(!applier.store.has_waited());
     });
 }
 
