@@ -14,9 +14,9 @@ use std::sync::atomic::Ordering::Relaxed;
 const MANY_RUNS: usize = 9;
 /// With so many runs in a part, merges have a [`backlog`].
 const MAX_RUNS: usize = 12;
-/// If the oldest run is so many times the newest, [`MANY_RUNS`] runs that only double in size do not
-/// span the part, and the newest of them would be written again and again. Older runs then join a
-/// merge at twice the size.
+/// If the oldest run is so many times the newest, [`MANY_RUNS`] runs that only double in size do
+/// not span the part, and the newest of them would be written again and again. Older runs then join
+/// a merge at twice the size.
 const DEEP_RATIO: u64 = 4096;
 /// Most merges of one job. Each opens several files, and syncs one.
 const MAX_MERGES: usize = 32;

@@ -7,26 +7,16 @@ use super::runs::{Merged, Row, Source, Span};
 use super::{Rows, StoreError};
 use bytes::Bytes;
 use smallvec::SmallVec;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-/// Counts the deletion markers that ranges have passed. The store flushes or merges once they have
-/// cost more than that would.
-#[derive(Default)]
-pub(super) struct PassedMarkers {
-    /// Those in the overlays, since the last flush.
-    pub(super) in_memory: AtomicU64,
-    /// All, since merges were last planned for them.
-    pub(super) all: AtomicU64,
-}
+use std::sync::atomic::Ordering::Relaxed;
 
 impl Rows {
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
     /// `max_rows` rows or `max_bytes` bytes, but returns at least one row if there is one and
     /// `max_rows` is not 0.
     ///
-    /// Removed rows cost time until they are flushed and merged. To delete a range in steps, continue
-    /// after the last key seen instead of starting over. The first call after many changes sorts
-    /// their keys, so do not poll a range without need.
+    /// Removed rows cost time until they are flushed and merged. To delete a range in steps,
+    /// continue after the last key seen instead of starting over. The first call after many changes
+    /// sorts their keys, so do not poll a range without need.
     pub fn range(
         &self,
         from: &[u8],

@@ -12,7 +12,6 @@ use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::key::Key;
 use super::layer::{Layer, LayerEntry};
 use super::pins::Pins;
-use super::range::PassedMarkers;
 use super::runs::Span;
 use super::slots::{Hides, Sought};
 use super::sums::Sums;
@@ -47,6 +46,16 @@ pub struct Rows {
     pub(super) pins: Pins,
     /// `Some` during [`Rows::noting`].
     noted: Option<BTreeSet<Key>>,
+}
+
+/// Counts the deletion markers that ranges have passed. The store flushes or merges once they have
+/// cost more than that would.
+#[derive(Default)]
+pub(super) struct PassedMarkers {
+    /// Those in the overlays, since the last flush.
+    pub(super) in_memory: AtomicU64,
+    /// All, since merges were last planned for them.
+    pub(super) all: AtomicU64,
 }
 
 /// A value in the layers below the overlay.
