@@ -16,6 +16,7 @@
 mod block;
 mod cursor;
 mod directory;
+mod entry;
 mod file;
 mod index;
 mod index_cache;
@@ -27,7 +28,8 @@ mod writer;
 
 pub(super) use cursor::{Merged, Row, Source, Span};
 pub(super) use directory::{Directory, id_of, name_of};
-pub(super) use run::{Run, RunEntry, preload};
+pub(super) use entry::RunEntry;
+pub(super) use run::{Run, preload};
 pub(super) use writer::{Room, RunWriter};
 
 /// Bytes that a row counts for in runs and parts: about what it takes before compression.

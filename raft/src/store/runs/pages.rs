@@ -1,13 +1,10 @@
 //! Pages of a run's index and of its Bloom filter, as the [cache](super::index_cache) holds them.
 
 use super::index_cache::Weighed;
-use super::summary::{PageLocation, partition_point};
+use super::summary::{BUCKET, PageLocation, partition_point};
 use postcard::take_from_bytes;
 use sbbf_rs_safe::Filter;
 use std::ops::Range;
-
-/// Bytes of a bucket of a filter. One bucket decides about a key.
-pub(super) const BUCKET: usize = 32;
 
 /// Lists consecutive blocks of a run, and at least one.
 pub(super) struct IndexPage {

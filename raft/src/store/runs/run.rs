@@ -2,6 +2,7 @@
 
 use super::block;
 use super::directory::Directory;
+use super::entry::RunEntry;
 use super::file::RunFile;
 use super::index_cache::Slots;
 use super::pages::{FilterPage, IndexPage};
@@ -10,7 +11,6 @@ use crate::store::StoreError;
 use crate::store::cold::{Missed, Reach};
 use crate::store::totals::HashedKey;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::ops::Range;
@@ -26,16 +26,6 @@ const BULK: u64 = 32 << 10;
 thread_local! {
     /// Where lookups read their block. Unlike new memory, it is in the processor's cache.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; MAX_RECENT]);
-}
-
-/// A run as the manifest lists it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::store) struct RunEntry {
-    pub(in crate::store) id: u64,
-    /// Offset of the index.
-    pub(in crate::store) index_at: u64,
-    /// Where the index ends. A summary may follow.
-    pub(in crate::store) bytes: u64,
 }
 
 /// A complete run. Dropping it removes its file, unless it is [listed](Run::set_listed).

@@ -4,12 +4,14 @@
 //! key, the position and a checksum of each. So a page can be read and verified by itself.
 
 use super::block;
-use super::pages::BUCKET;
-use super::run::RunEntry;
+use super::entry::RunEntry;
 use postcard::take_from_bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Bytes of a bucket of a filter. One bucket decides about a key.
+pub(super) const BUCKET: usize = 32;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Summary {

@@ -1,8 +1,9 @@
 //! Writes a run.
 
 use super::directory::{Directory, name_of};
+use super::entry::RunEntry;
 use super::index::Index;
-use super::run::{Run, RunEntry};
+use super::run::Run;
 use super::summary::Summary;
 use super::{block, row_bytes};
 use crate::store::StoreError;
