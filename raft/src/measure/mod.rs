@@ -42,7 +42,7 @@ pub struct Measures {
     pub flushes: Histogram,
     /// The times during which writes were held back, because flushes or merges were behind.
     pub stalls: Histogram,
-    /// Those of the store, once the replica runs.
+    /// The measurements of the store, once the replica runs.
     pub store: OnceLock<Arc<StoreMeasures>>,
     /// Terms in which this member asked for votes.
     pub elections: Counter,

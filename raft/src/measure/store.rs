@@ -20,7 +20,7 @@ impl Gauge {
         self.0.fetch_sub(less, Ordering::Relaxed);
     }
 
-    /// Its present value.
+    /// The gauge's present value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -31,11 +31,11 @@ impl Gauge {
 pub struct StoreMeasures {
     /// Pages of indexes and filters that a read has found in their cache.
     pub index_hits: Counter,
-    /// Those that had to be read from a file.
+    /// Pages of indexes and filters that had to be read from a file.
     pub index_misses: Counter,
     /// Bytes of memory of the indexes and filters.
     pub index_bytes: Gauge,
-    /// Their limit.
+    /// The limit of the memory of the indexes and filters, in bytes.
     pub index_limit: Gauge,
     /// Reads of the disk that a job has made for a command, while the group went on.
     pub loads: Counter,

@@ -67,7 +67,7 @@ pub(crate) struct Applier<M> {
     received: Vec<Installed>,
     /// Bytes of the log on disk with the entries applied since the last flush began.
     unflushed: usize,
-    /// The same for the entries that the running flush makes durable.
+    /// Bytes of the log on disk with the entries that the running flush makes durable.
     in_flush: usize,
     /// When this replica counts as idle, unless an entry arrives before.
     idle_at: Instant,

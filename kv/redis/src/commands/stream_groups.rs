@@ -294,7 +294,7 @@ fn progress(
     ])
 }
 
-/// It does not read every consumer. That lowers its work, on which a result in the log can depend.
+/// The revision of a command that skips consumers. A logged result can depend on the lower work.
 pub(super) const fn counted_consumers(run: Function) -> Revision {
     Revision {
         level: Level(COUNTED_CONSUMERS),
