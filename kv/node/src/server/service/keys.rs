@@ -44,6 +44,14 @@ impl KvService {
                 Ok((Answer::Timed(Some(expires), response), charge)) => {
                     (expires, Served::Read(response, charge))
                 }
+                // Only the leader's queue makes further locks wait for a read's turn. Here the keys
+                // may be locked again each time that the read comes back.
+                Ok((Answer::Locked(_), _charge))
+                    if place.is_some() && !self.replica.is_elected() =>
+                {
+                    world::mark!("read: a follower finds its keys locked again");
+                    return self.not_the_leader().into();
+                }
                 Ok((Answer::Locked(keys), _charge)) => {
                     let join = || self.shared.lock_queue().join(shard, keys, Intent::Use);
                     match Box::pin(place.get_or_insert_with(join).turn(start + deadline / 2)).await
