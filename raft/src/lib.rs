@@ -127,6 +127,7 @@
 //!   refused. Deletions, sent with [`Replica::propose`], still work.
 
 mod advice;
+pub mod footprint;
 pub mod identity;
 pub mod log;
 pub mod machine;

@@ -1,5 +1,6 @@
 //! The interface between a replica and the state machine that it replicates.
 
+use crate::footprint::{Footprint, Unapplied};
 use crate::store::{Rows, StoreError};
 use bytes::Bytes;
 
@@ -64,18 +65,18 @@ pub trait Machine: Send + 'static {
         command: &[u8],
     ) -> Result<Bytes, StoreError>;
 
-    /// Reads the rows that a command with this log time will probably need, and hands `note` the
-    /// result of each lookup. It must not change them. Where the state is larger than the system's
-    /// cache, those that were cold are loaded side by side, and it is called again. It is only a
-    /// hint.
-    fn look_ahead(
-        &self,
-        rows: &mut Rows,
-        time_ms: u64,
-        command: &[u8],
-        note: &mut dyn FnMut(Result<(), StoreError>),
-    ) {
-        let _ = (rows, time_ms, command, note);
+    /// Reads the rows that a command with this log time will probably need, and hands the result of
+    /// each read to [`Rows::prefetch`]. It must not change them. Those that were cold are loaded
+    /// side by side, and it is called again. It is only a hint.
+    fn look_ahead(&self, rows: &mut Rows, time_ms: u64, command: &[u8]) {
+        let _ = (rows, time_ms, command);
+    }
+
+    /// What a command can change of the answers to [early reads](crate::footprint), whatever
+    /// commands with a footprint come before it. `None`: anything.
+    fn footprint(&self, command: &[u8]) -> Option<Footprint> {
+        let _ = command;
+        None
     }
 
     /// Whether a command is a *chore*: one that a leader keeps proposing without any client. Chores
@@ -126,6 +127,19 @@ pub trait TypedMachine: Machine {
         time_ms: u64,
         query: &Self::Query,
     ) -> Result<Self::Answer, StoreError>;
+
+    /// Answers a query although some entries up to its read index are not applied. `time_ms` is the
+    /// log time at that index. `None`: those entries may change the answer, so it waits for them.
+    fn read_early(
+        &self,
+        rows: &Rows,
+        time_ms: u64,
+        query: &Self::Query,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Self::Answer>, StoreError> {
+        let _ = (rows, time_ms, query, unapplied);
+        Ok(None)
+    }
 
     /// See [`Machine::least_answer`].
     fn least_answer_typed(&self, rows: &Rows, query: &Self::Query) -> Result<usize, StoreError>;

@@ -131,15 +131,14 @@ fn dropping_the_future_of_done_loses_nothing() {
 }
 
 #[test]
-fn pressure_rises_with_the_overlay() {
+fn a_frozen_overlay_counts_until_its_flush_has_ended() {
     block_on_test(async {
         let sim = sim_disk("a", 4);
         let mut store = open(&sim).await;
-        assert!(store.pressure() < 0.01 && !store.full());
+        assert!(!store.full());
         assert!(!store.maybe_flush(false));
         store.rows_mut().put(b"a", &[0; 6_000]).unwrap();
         step(&mut store);
-        assert!(store.pressure() >= 1.0);
         assert!(store.maybe_flush(false));
         store.rows_mut().put(b"b", &[0; 17_900]).unwrap();
         assert!(store.full(), "the frozen overlay counts too");

@@ -12,4 +12,4 @@ pub use health::{Ailment, Health};
 pub use members::{Member, MemberChange, MemberKind, Members};
 pub use raft_protocol::Goal;
 pub use session::{Refusal, Seq, WINDOW_REPLIES};
-pub use status::ReplicaStatus;
+pub use status::{ReplicaStatus, Transfer};

@@ -41,3 +41,16 @@ pub struct ReplicaStatus {
     /// them. `None` if neither holds.
     pub writes_limited: Option<String>,
 }
+
+/// How far a leader is with sending its state to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Transfer {
+    /// The receiver.
+    pub node: u64,
+    /// The bytes that it has.
+    pub sent: u64,
+    /// The bytes of the whole state.
+    pub bytes: u64,
+    /// The mean rate since the transfer began or resumed.
+    pub bytes_per_second: u64,
+}

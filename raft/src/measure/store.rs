@@ -37,9 +37,15 @@ pub struct StoreMeasures {
     pub index_bytes: Gauge,
     /// The limit of the memory of the indexes and filters, in bytes.
     pub index_limit: Gauge,
+    /// Bytes of the indexes and filters in all files, about what they would take of the cache.
+    pub index_total: Gauge,
     /// Reads of the disk that a job has made for a command, while the group went on.
     pub loads: Counter,
-    /// Lookups that have waited for the disk on the thread of their caller.
+    /// The loads of pages of indexes and filters among those.
+    pub index_loads: Counter,
+    /// The time that all loads have taken, in microseconds.
+    pub load_micros: Counter,
+    /// Lookups and ranges that have waited for the disk on the thread of their caller.
     pub blocking_reads: Counter,
     /// How many jobs of merges have to run between two flushes. 0: merges keep up.
     pub merge_backlog: Gauge,

@@ -1,15 +1,19 @@
 //! The apply task: owns the state machine and its store.
 //!
 //! It applies committed entries to the rows, answers queries ([`reads`]), flushes the rows to disk
-//! ([`flushing`]), and replaces the state by a received snapshot.
+//! ([`flushing`]), and replaces the state by a received snapshot. The rows of an entry are loaded
+//! from the disk before it is applied ([`prefetch`]), and queries go on meanwhile ([`early`]).
 
+mod early;
 pub(super) mod events;
 mod flushing;
 pub(super) mod handle;
+mod loads;
 mod prefetch;
 mod reads;
 pub(super) mod typed;
 
+use crate::footprint::Footprints;
 use crate::machine::{LogPosition, Machine};
 use crate::replica::consensus::events::Internal;
 use crate::replica::error::{Fatal, ReadError};
@@ -22,11 +26,12 @@ use crate::space::Claim;
 use crate::store::{Done, Installed, Store};
 use bytes::Bytes;
 use events::{Apply, Committed, Query, Waiter};
-use prefetch::command_of;
+use loads::Loader;
+use prefetch::{Prefetch, command_of};
 use raft_protocol::{Body, Entry, Index, Membership, SnapshotMeta};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use world::clock::{Alarm, Duration, Instant, now};
 use world::observe::LISTENING;
 use world::{Event, observe};
@@ -55,12 +60,21 @@ pub(crate) struct Applier<M> {
     store: Store,
     machine: M,
     events: mpsc::UnboundedReceiver<Apply>,
+    /// The entries that are received and not applied.
+    committed: VecDeque<Committed>,
+    /// Events that have come while an entry waited for its rows. They follow all of `committed`.
+    deferred: VecDeque<Apply>,
+    /// The footprints of the first entries of `committed`, as far as early reads have needed them.
+    footprints: Footprints,
+    /// The last entry that was found to have no footprint.
+    without_footprint: Index,
     /// Reads that wait until an index is applied.
     reads: BTreeMap<Index, Vec<Query>>,
     /// The number of these reads.
     waiting: usize,
-    /// Limits the blocks that are loaded for queries at a time.
-    loads: Arc<Semaphore>,
+    /// Loads the blocks that queries miss.
+    loader: Loader,
+    prefetch: Prefetch,
     /// Complete snapshots above the present state. The core decides about each. One that it has
     /// accepted stays here until the log task asks for the switch, even if other transfers begin or
     /// end meanwhile.
@@ -80,8 +94,6 @@ pub(crate) struct Applier<M> {
     flushing: Option<Instant>,
     /// Since when new commands are held back.
     held_since: Option<Instant>,
-    /// So many further rows are looked up, and loaded if cold, before their entries are applied.
-    prefetch_rows: usize,
     /// Log time of the last applied command, milliseconds.
     time_ms: u64,
 }
@@ -104,6 +116,24 @@ impl Turn {
     }
 }
 
+/// The next event. The entries and events that have come while rows were loaded go first.
+fn next<'a>(
+    committed: &VecDeque<Committed>,
+    deferred: &'a mut VecDeque<Apply>,
+    events: &'a mut mpsc::UnboundedReceiver<Apply>,
+) -> impl Future<Output = Option<Apply>> + use<'a> {
+    let has_entries = !committed.is_empty();
+    async move {
+        if has_entries {
+            return Some(Apply::Entries(Vec::new()));
+        }
+        match deferred.pop_front() {
+            None => events.recv().await,
+            first => first,
+        }
+    }
+}
+
 impl<M: Machine> Applier<M> {
     pub(crate) fn new(
         shared: Arc<Shared>,
@@ -114,13 +144,18 @@ impl<M: Machine> Applier<M> {
         let time_ms = store.stamp().time_ms;
         let _ = shared.measures.store.set(store.measures().clone());
         Applier {
+            loader: Loader::new(&shared.disk),
+            prefetch: Prefetch::new(&shared.disk),
             shared,
             store,
             machine,
             events,
+            committed: VecDeque::new(),
+            deferred: VecDeque::new(),
+            footprints: Footprints::default(),
+            without_footprint: 0,
             reads: BTreeMap::new(),
             waiting: 0,
-            loads: Arc::new(Semaphore::new(reads::MAX_LOADS)),
             received: Vec::new(),
             unflushed: 0,
             in_flush: 0,
@@ -130,7 +165,6 @@ impl<M: Machine> Applier<M> {
             backpressure: Backpressure::default(),
             flushing: None,
             held_since: None,
-            prefetch_rows: 0,
             time_ms,
         }
     }
@@ -148,7 +182,7 @@ impl<M: Machine> Applier<M> {
             tokio::select! {
                 biased;
                 done = self.store.done() => self.done(done?),
-                event = self.events.recv() => match event {
+                event = next(&self.committed, &mut self.deferred, &mut self.events) => match event {
                     None | Some(Apply::Stop) => break,
                     Some(event) => self.event(event).await?,
                 },
@@ -169,28 +203,12 @@ impl<M: Machine> Applier<M> {
         Ok(self.store.close().await?)
     }
 
-    fn refuse_reads(&mut self, error: &ReadError) {
-        self.waiting = 0;
-        for query in std::mem::take(&mut self.reads).into_values().flatten() {
-            let _ = query.reply.send(Err(error.clone()));
-        }
-    }
-
     async fn event(&mut self, event: Apply) -> Result<(), Fatal> {
+        let Some(event) = self.query_event(event).await? else {
+            return Ok(());
+        };
         match event {
             Apply::Entries(batch) => self.entries(batch).await?,
-            Apply::Reads { index, queries } if index <= self.store.applied_index() => {
-                self.trace_answers(index);
-                let mut turn = Turn::begin();
-                for query in queries {
-                    turn.share().await;
-                    self.read(query)?;
-                }
-            }
-            Apply::Reads { index, queries } => self.wait(index, queries),
-            Apply::RefuseReads => self.refuse_reads(&ReadError::NoLeader),
-            Apply::Inspect(query) => self.inspect(query)?,
-            Apply::Again(attempt) => self.answer(attempt)?,
             Apply::Membership(membership) => {
                 if self.store.stamp().membership.voters.is_empty() {
                     self.store.set_configuration(membership);
@@ -223,23 +241,34 @@ impl<M: Machine> Applier<M> {
                     false => self.next_job(),
                 }
             }
-            Apply::Stop => {}
+            Apply::Reads { .. }
+            | Apply::RefuseReads
+            | Apply::Inspect(_)
+            | Apply::Again(_)
+            | Apply::Loaded(_)
+            | Apply::Stop => {}
         }
         Ok(())
     }
 
+    /// Applies the entries that are left of earlier events, and a batch of further ones.
     async fn entries(&mut self, batch: Vec<Committed>) -> Result<(), Fatal> {
+        self.committed.extend(batch);
+        self.earn_credit();
         let before = self.budget();
         let mut turn = Turn::begin();
         let (mut bytes, mut has_clients) = (0, false);
-        let mut replies = Vec::with_capacity(batch.len());
+        let mut replies = Vec::with_capacity(self.committed.len());
         let expansion = self.shared.log.expansion();
         let mut puts_off_rest = !self.has_had_load;
-        let mut has_looked_ahead = false;
-        let mut batch = batch.into_iter();
-        while let Some(Committed { entry, waiter }) = batch.next() {
-            bytes += entry.size();
-            if entry.index <= self.store.applied_index() {
+        // Entries that come meanwhile are left for the next call, so that flushes start in time.
+        for _ in 0..self.committed.len() {
+            let first = &self.committed[0].entry;
+            let (index, command) = (first.index, command_of(first));
+            let is_chore = command.is_some_and(|(_, command)| self.machine.is_chore(command));
+            bytes += first.size();
+            if index <= self.store.applied_index() {
+                self.committed.pop_front();
                 continue; // A snapshot that was installed meanwhile covers it.
             }
             // Checked before each entry, because an append of one byte may load a row of megabytes.
@@ -247,19 +276,15 @@ impl<M: Machine> Applier<M> {
                 self.reply(&mut replies);
                 self.wait_for_flush().await?;
             }
-            let command = command_of(&entry);
-            let is_chore = command.is_some_and(|(_, command)| self.machine.is_chore(command));
             self.has_had_load |= !is_chore;
             puts_off_rest |= !is_chore;
-            self.note_cold_rows();
-            let looks_ahead = !has_looked_ahead && self.prefetch_rows > 0;
-            if looks_ahead || is_chore {
-                let later = batch.as_slice().iter().take_while(|_| looks_ahead);
-                let later = later.filter_map(|later| command_of(&later.entry));
-                let commands = command.into_iter().chain(later).collect();
-                self.prefetch(commands, &mut turn).await;
-                has_looked_ahead |= looks_ahead;
+            self.prefetch_from(index, is_chore, &mut turn).await;
+            if self.prefetch.is_loading(index) {
+                self.reply(&mut replies);
+                self.waiting_reads()?;
+                self.serve_while_loading(index).await?;
             }
+            let Committed { entry, waiter } = self.committed.pop_front().expect("it is the first");
             trace::applies(self.shared.site, &entry, &self.shared.options);
             let reply = self.execute(&entry, waiter.as_ref(), &mut turn).await?;
             self.store.applied(entry.index, entry.term, self.time_ms);

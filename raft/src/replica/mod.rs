@@ -57,7 +57,7 @@ pub use proposal::Proposal;
 pub use raft_api::{Ailment, Health, MemberChange, Members, ReplicaStatus};
 #[doc(hidden)]
 pub use rehearsal::rehearse;
-pub use sizes::LEAST_MEMORY;
+pub use sizes::{INDEX_DIVISOR, LEAST_MEMORY};
 pub use space::FullDisk;
 
 /// The channel for everything that replicas of one group send each other. Applications that share

@@ -25,6 +25,9 @@ const LARGER_OVERLAY: usize = 2;
 /// Least memory in bytes with which a server starts.
 pub const LEAST_MEMORY: u64 = 128 << 20;
 
+/// The cache of indexes and filters gets the memory divided by this.
+pub const INDEX_DIVISOR: u64 = 4;
+
 /// Most bytes of flushed rows that stay in memory: two full overlays.
 const MAX_CACHE: u64 = 80 << 20;
 
@@ -96,7 +99,7 @@ impl Options {
         ] {
             *size = (part(*size as u64, rest) as usize).max(least);
         }
-        self.store.index_bytes = usize::try_from(rest / 4).unwrap_or(usize::MAX);
+        self.store.index_bytes = usize::try_from(rest / INDEX_DIVISOR).unwrap_or(usize::MAX);
         let log = (rest / MEMORY_PER_LOG).clamp(1, MAX_LOG_FACTOR) as usize;
         let overlay = log.min(LARGER_OVERLAY);
         self.flush_log_bytes *= log;
@@ -105,9 +108,10 @@ impl Options {
         self.store.overlay_limit *= overlay;
         let cache = (rest.saturating_sub(AMPLE_MEMORY) / 8).min(MAX_CACHE);
         self.store.cache_bytes = overlay * cache as usize;
-        // A start reads these too.
+        // A start reads these too. Segments stay as long as that allows, because writes wait for
+        // the two syncs and the rename that begin one.
         self.log.recover_bytes = part(self.log.recover_bytes, rest);
-        self.log.segment_bytes = part(self.log.segment_bytes, rest);
+        self.log.segment_bytes = self.log.segment_bytes.min(self.log.recover_bytes);
         Ok(self)
     }
 }

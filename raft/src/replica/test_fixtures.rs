@@ -2,6 +2,7 @@
 
 use super::options::Options;
 use super::shared::{Receivers, Shared};
+use crate::footprint::Footprint;
 use crate::identity::Identity;
 use crate::machine::{LogPosition, Machine};
 use crate::store::{Rows, Stamp, StoreError};
@@ -13,7 +14,8 @@ use std::time::Duration;
 use world::disk::{SimDisk, SimDiskOptions};
 
 /// A state machine whose commands change nothing, and look up the row with their bytes as its key.
-/// A query has keys with spaces between them, and gets the row of the last. An empty one is "key".
+/// That key is their footprint, except for "anything". A query has keys with spaces between them,
+/// and gets the row of the last. An empty one is "key". One that begins with "all" prefetches them.
 pub(super) struct NoopMachine;
 
 impl Machine for NoopMachine {
@@ -23,21 +25,22 @@ impl Machine for NoopMachine {
     fn apply(&mut self, rows: &mut Rows, _: LogPosition, key: &[u8]) -> Result<Bytes, StoreError> {
         rows.get(key).map(|_| Bytes::new())
     }
-    fn look_ahead(
-        &self,
-        rows: &mut Rows,
-        _: u64,
-        key: &[u8],
-        note: &mut dyn FnMut(Result<(), StoreError>),
-    ) {
-        note(rows.get(key).map(drop));
+    fn look_ahead(&self, rows: &mut Rows, _: u64, key: &[u8]) {
+        rows.prefetch(rows.get(key));
+    }
+    fn footprint(&self, key: &[u8]) -> Option<Footprint> {
+        (key != b"anything").then(|| Footprint::new([key], 0))
     }
     fn is_chore(&self, key: &[u8]) -> bool {
         key.starts_with(b"chore")
     }
     fn read(&self, rows: &Rows, _: u64, query: &[u8]) -> Result<Bytes, StoreError> {
         let keys = if query.is_empty() { b"key" } else { query };
-        let found = (keys.split(|byte| *byte == b' ')).try_fold(None, |_, key| rows.get(key))?;
+        let mut each = keys.split(|byte| *byte == b' ');
+        if keys.starts_with(b"all") {
+            rows.prefetch_each(each.clone().map(|key| rows.get(key)));
+        }
+        let found = each.try_fold(None, |_, key| rows.get(key))?;
         Ok(found.unwrap_or_default())
     }
     fn least_answer(&self, rows: &Rows, query: &[u8]) -> Result<usize, StoreError> {

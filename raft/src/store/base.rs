@@ -8,6 +8,7 @@ use super::stamp::Meta;
 use super::sums::Sums;
 use super::totals::HashedKey;
 use super::{Stamp, StoreError};
+use crate::measure::StoreMeasures;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -126,6 +127,13 @@ impl Base {
 
     pub(super) fn runs(&self) -> impl Iterator<Item = &Arc<Run>> {
         self.parts.iter().flat_map(|part| &part.runs)
+    }
+
+    /// Sets the gauges that describe the current state.
+    pub(super) fn measure(&self, measures: &StoreMeasures) {
+        measures.runs.set(self.runs().count() as u64);
+        let index = |run: &Arc<Run>| run.entry.bytes - run.entry.index_at;
+        measures.index_total.set(self.runs().map(index).sum());
     }
 
     /// Length of all files.

@@ -1,9 +1,12 @@
 //! Reads that do not wait for the disk. Such a read fails at the first block that is *cold*: not
-//! in the system's cache. Its owner has that block loaded, and repeats the read.
+//! in the system's cache. Its owner has that block loaded, and repeats the read. A reader that
+//! knows which further rows it needs has them loaded at the same time.
 
 use super::StoreError;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Where a read may get its blocks.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -13,12 +16,40 @@ pub(super) enum Reach {
     Cache,
 }
 
+impl Reach {
+    /// Reads what the system has cached. If that is not enough and this allows it, reads again
+    /// from the disk, and counts that in `waited`.
+    pub(super) fn read<T>(
+        self,
+        waited: &AtomicU64,
+        read: impl Fn(Reach) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        match read(Reach::Cache) {
+            Err(error) if self == Reach::Disk && error.is_cold() => {
+                world::mark!("store: a read waits for the disk");
+                waited.fetch_add(1, Relaxed);
+                read(Reach::Disk)
+            }
+            result => result,
+        }
+    }
+}
+
 /// What a read has missed of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("{missed:?} is not in the system's cache")]
 pub(crate) struct Cold {
     pub(super) run: u64,
     pub(super) missed: Missed,
+}
+
+/// The reads that a state machine has [announced](super::Rows::prefetch).
+#[derive(Default)]
+pub(crate) struct Prefetched {
+    /// The number of all of them.
+    pub(crate) reads: usize,
+    /// What they have missed.
+    pub(crate) cold: BTreeSet<Cold>,
 }
 
 /// A piece of the file of a run.

@@ -6,10 +6,6 @@ use super::plan::{self, MARKER_COST, Policy, Shape};
 use crate::space::policy::Shortage;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How full the overlay is: 0 is empty, 1.0 is [`super::StoreOptions::overlay_bytes`], and it may
-/// rise above.
-pub type Pressure = f32;
-
 /// Bytes that a file may take of the disk besides its contents.
 const PAGE: usize = 4 << 10;
 
@@ -72,11 +68,6 @@ impl Store {
     pub fn spare_room(&mut self, shortage: Shortage) {
         self.may_merge |= self.shortage != shortage;
         self.shortage = shortage;
-    }
-
-    /// See [`Pressure`].
-    pub fn pressure(&self) -> Pressure {
-        self.rows.overlay_bytes() as f32 / self.options.overlay_bytes.max(1) as f32
     }
 
     /// The overlays are at their hard limit. Nothing may be applied before [`Store::done`] has

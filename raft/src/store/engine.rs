@@ -6,7 +6,7 @@
 //! loses nothing: the next call of [`Store::done`] takes over its result.
 
 use super::base::Base;
-use super::cold::{Cold, Reach};
+use super::cold::{Cold, Prefetched, Reach};
 use super::files::remove;
 use super::install::{Install, Installed};
 use super::open::{Lost, find};
@@ -27,6 +27,7 @@ use std::sync::{Arc, Weak};
 use world::Boxed;
 use world::clock::{Instant, now};
 use world::disk::Disk;
+use world::sync::lock;
 
 /// What [`Store::done`] has taken over.
 #[expect(clippy::large_enum_variant, reason = "one at a time, moved once")]
@@ -132,7 +133,7 @@ impl Store {
                 Ok(base) => (base, None, None),
                 Err(Lost { reason, files }) => (Base::default(), Some(files), Some(reason)),
             };
-            directory.measures.runs.set(base.runs().count() as u64);
+            base.measure(&directory.measures);
             let store = Box::new(Store {
                 directory,
                 applied: base.stamp.clone(),
@@ -224,7 +225,7 @@ impl Store {
         &self.directory.measures
     }
 
-    /// Whether a lookup has waited for the disk since the last call.
+    /// Whether a read has waited for the disk since the last call.
     pub(crate) fn has_waited(&mut self) -> bool {
         let waited = std::mem::take(self.rows.waited.get_mut());
         if waited > 0 {
@@ -366,12 +367,16 @@ impl Store {
         Ok(())
     }
 
-    /// Lends `read` rows whose reads fail at a [cold](StoreError::cold) block.
-    pub(crate) fn without_waiting<T>(&mut self, read: impl FnOnce(&mut Rows) -> T) -> T {
+    /// Lends `read` rows whose reads fail at a [cold](StoreError::cold) block. Also returns what it
+    /// has [prefetched](Rows::prefetch).
+    pub(crate) fn without_waiting<T>(
+        &mut self,
+        read: impl FnOnce(&mut Rows) -> T,
+    ) -> (T, Prefetched) {
         self.rows.reach = Reach::Cache;
         let result = read(&mut self.rows);
         self.rows.reach = Reach::Disk;
-        result
+        (result, std::mem::take(&mut lock(&self.rows.prefetched)))
     }
 
     /// Work for a job: brings what is cold into the caches, and `ahead` bytes behind a block.

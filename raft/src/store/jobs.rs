@@ -196,7 +196,7 @@ impl Store {
 
     /// Reads from `base` from now on. Returns the base before it.
     fn replace(&mut self, base: Base) -> Arc<Base> {
-        self.measures().runs.set(base.runs().count() as u64);
+        base.measure(self.measures());
         (self.sizes, self.may_merge) = (Sizes::of(&base), true);
         std::mem::replace(&mut self.rows.base, Arc::new(base))
     }

@@ -9,6 +9,23 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// What [`Rows::stretch`] has found.
+#[derive(Debug, Default)]
+pub struct Stretch {
+    /// The rows with their keys.
+    pub rows: Vec<(Bytes, Bytes)>,
+    /// The key of the removed row at which it has given up. Further rows may follow that key.
+    pub given_up_at: Option<Bytes>,
+}
+
+/// When a read of a range ends.
+#[derive(Clone, Copy)]
+struct Limits {
+    rows: usize,
+    bytes: usize,
+    markers: usize,
+}
+
 impl Rows {
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
     /// `max_rows` rows or `max_bytes` bytes, but returns at least one row if there is one and
@@ -24,12 +41,25 @@ impl Rows {
         max_rows: usize,
         max_bytes: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let reach = self.reach;
-        let span = Span {
-            reach,
-            ..Span::new(from, to)
+        Ok((self.stretch(from, to, max_rows, max_bytes, usize::MAX)?).rows)
+    }
+
+    /// Like [`Rows::range`], but it gives up when it has passed `max_markers` removed rows. Members
+    /// forget those at different times, so only a query may set such a limit.
+    pub fn stretch(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        max_rows: usize,
+        max_bytes: usize,
+        max_markers: usize,
+    ) -> Result<Stretch, StoreError> {
+        let limits = Limits {
+            rows: max_rows,
+            bytes: max_bytes,
+            markers: max_markers,
         };
-        self.rows_of(span, max_rows, max_bytes)
+        self.read_span(Span::new(from, to), limits)
     }
 
     /// Like [`Rows::range`], from the highest key down.
@@ -40,42 +70,51 @@ impl Rows {
         max_rows: usize,
         max_bytes: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let (backwards, reach) = (true, self.reach);
         let span = Span {
-            from,
-            to,
-            backwards,
-            reach,
+            backwards: true,
+            ..Span::new(from, to)
         };
-        self.rows_of(span, max_rows, max_bytes)
+        let limits = Limits {
+            rows: max_rows,
+            bytes: max_bytes,
+            markers: usize::MAX,
+        };
+        Ok(self.read_span(span, limits)?.rows)
     }
 
-    fn rows_of(
-        &self,
-        span: Span<'_>,
-        max_rows: usize,
-        max_bytes: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        if max_rows == 0 || !span.is_before_end(span.from) {
-            return Ok(rows);
+    fn read_span(&self, span: Span<'_>, limits: Limits) -> Result<Stretch, StoreError> {
+        if limits.rows == 0 || !span.is_before_end(span.from) {
+            return Ok(Stretch::default());
         }
+        let read = |reach| self.rows_of(Span { reach, ..span }, limits);
+        self.reach.read(&self.waited, read)
+    }
+
+    fn rows_of(&self, span: Span<'_>, limits: Limits) -> Result<Stretch, StoreError> {
+        let (mut found, mut bytes, mut markers) = (Stretch::default(), 0, 0);
         let overlays = self.ordered(span);
         for row in self.merged(&overlays, span, &|_| 0) {
-            let (key, Some(value)) = row? else {
+            let (key, value) = row?;
+            let Some(value) = value else {
                 self.passed_markers.all.fetch_add(1, Relaxed);
+                markers += 1;
+                if markers >= limits.markers {
+                    world::mark!("store: a range gives up among deletion markers");
+                    found.given_up_at = Some(Bytes::copy_from_slice(&key));
+                    break;
+                }
                 continue;
             };
             bytes += key.len() + value.len();
-            if bytes > max_bytes && !rows.is_empty() {
+            if bytes > limits.bytes && !found.rows.is_empty() {
                 break;
             }
-            rows.push((key, value));
-            if rows.len() >= max_rows || bytes >= max_bytes {
+            found.rows.push((key, value));
+            if found.rows.len() >= limits.rows || bytes >= limits.bytes {
                 break;
             }
         }
-        Ok(rows)
+        Ok(found)
     }
 
     /// The overlay and the frozen ones, for reading a span.

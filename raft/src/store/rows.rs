@@ -4,7 +4,7 @@ use super::StoreError;
 use super::arena::{NewValue, Value};
 use super::base::Base;
 use super::cache::Cache;
-use super::cold::Reach;
+use super::cold::{Prefetched, Reach};
 use super::current::CURRENT;
 use super::family::Family;
 use super::frozen::{self, Frozen};
@@ -19,8 +19,8 @@ use super::totals::{HashedKey, Summand};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use world::disk::Disk;
 
 /// The rows of a state: overlay, frozen overlays and base as one ordered map. Keys and values are
@@ -38,8 +38,9 @@ pub struct Rows {
     pub(super) sums: Sums,
     /// Where reads may get their blocks.
     pub(super) reach: Reach,
-    /// The lookups that have waited for the disk since the store last asked.
+    /// The reads that have waited for the disk since the store last asked.
     pub(super) waited: AtomicU64,
+    pub(super) prefetched: Mutex<Prefetched>,
     pub(super) passed_markers: PassedMarkers,
     /// See [`Rows::work`].
     work: u64,
@@ -185,6 +186,7 @@ impl Rows {
             sums: base.sums.clone(),
             reach: Reach::Disk,
             waited: AtomicU64::new(0),
+            prefetched: Mutex::default(),
             passed_markers: PassedMarkers::default(),
             base,
             path: PathBuf::from("state"),
@@ -483,14 +485,7 @@ fn below<'a>(
         }
     }
     let key = HashedKey::new(sought.key);
-    let found = match base.get(key, Reach::Cache) {
-        Err(error) if error.is_cold() && reach == Reach::Disk => {
-            world::mark!("store: a lookup waits for the disk");
-            waited.fetch_add(1, Relaxed);
-            base.get(key, Reach::Disk)
-        }
-        found => found,
-    };
+    let found = reach.read(waited, |reach| base.get(key, reach));
     Ok(found?.map(Below::Read))
 }
 

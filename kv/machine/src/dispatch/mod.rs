@@ -3,6 +3,7 @@
 
 mod apply;
 mod backups;
+mod early;
 mod indexes;
 pub mod inspect;
 mod level_1;

@@ -26,13 +26,16 @@ const TURN: Duration = Duration::from_millis(5);
 
 impl KvMachine {
     /// Answers the first questions, at least one. One that would hold up the others stays open.
-    pub(super) fn answer_each(
+    /// With `chosen`, it takes only so many, and those stay open for which that is false.
+    pub(super) fn answer_some(
         &self,
         rows: &Rows,
         now_ms: u64,
         asked: &Asked,
-    ) -> Result<Answer, StoreError> {
-        let (questions, limit) = (&asked.questions.questions, asked.questions.limit);
+        chosen: Option<&[bool]>,
+    ) -> Result<Vec<Timed>, StoreError> {
+        let (all, limit) = (&asked.questions.questions, asked.questions.limit);
+        let questions = &all[..chosen.map_or(all.len(), <[bool]>::len)];
         let (began, mut bytes, mut programs) = (now(), 0, asked.programs.iter());
         let mut answers = Vec::with_capacity(questions.len());
         let all_keys = questions.iter().flat_map(Question::keys);
@@ -41,6 +44,7 @@ impl KvMachine {
             let keys = lookahead.take(question.keys().count());
             let most = self.most_bytes(limit, keys.len());
             let answer = match question {
+                _ if chosen.is_some_and(|chosen| !chosen[answers.len()]) => Ok(open()),
                 Question::Read(shard, read) | Question::VersionedRead(shard, read) => {
                     let is_named = keys.first().is_some_and(|key| key.shard == Some(*shard));
                     if is_named && self.readable(keys).len() == keys.len() {
@@ -116,7 +120,7 @@ impl KvMachine {
                 break;
             }
         }
-        Ok(Answer::Each(answers))
+        Ok(answers)
     }
 
     /// Most bytes of the reply to a read of so many keys. It may have as many as single reads of

@@ -59,7 +59,7 @@ impl KvMachine {
             } => self.read_free(rows, now_ms, shard, reads, limit, |replies| {
                 within(replies, limit)
             })?,
-            Query::Each(ref asked) => self.answer_each(rows, now_ms, asked)?,
+            Query::Each(ref asked) => Answer::Each(self.answer_some(rows, now_ms, asked, None)?),
             Query::Index(ref index_query) => self.answer_index_query(rows, now_ms, index_query)?,
             Query::AwaitedKeys(ref keys) => {
                 let state_of = |key: &Bytes| reading::awaited_key_state(&self.shards, rows, key);

@@ -1,6 +1,6 @@
 //! The machine as a replica calls it.
 
-use super::look_ahead::{self, Lookups};
+use super::look_ahead;
 use super::machine::KvMachine;
 use crate::features::keys::reading;
 use crate::formats::command::Command;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kv_redis::level::BASELINE;
 use kv_wire::api::Response;
 use kv_wire::txn::Fact;
+use raft::footprint::{Footprint, Unapplied};
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine, TypedMachine};
 use world::codec::{decode, encode};
@@ -54,8 +55,12 @@ impl Machine for KvMachine {
         self.apply_typed(rows, at, command).map(Reply::into_bytes)
     }
 
-    fn look_ahead(&self, rows: &mut Rows, time_ms: u64, command: &[u8], note: Lookups<'_>) {
-        self.read_ahead(rows, time_ms, command, note);
+    fn look_ahead(&self, rows: &mut Rows, time_ms: u64, command: &[u8]) {
+        self.read_ahead(rows, time_ms, command);
+    }
+
+    fn footprint(&self, command: &[u8]) -> Option<Footprint> {
+        self.footprint_of(command)
     }
 
     fn is_chore(&self, command: &[u8]) -> bool {
@@ -142,7 +147,18 @@ impl TypedMachine for KvMachine {
     }
 
     fn read_typed(&self, rows: &Rows, time_ms: u64, query: &Query) -> Result<Answer, StoreError> {
-        self.answer(rows, time_ms, query)
+        (self.answer(rows, time_ms, query)).inspect_err(|_| self.prefetch_query(rows, query))
+    }
+
+    fn read_early(
+        &self,
+        rows: &Rows,
+        time_ms: u64,
+        query: &Query,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Answer>, StoreError> {
+        let answer = || self.answer_early(rows, time_ms, query, unapplied);
+        self.shards.at_date(unapplied.unix_ms(), answer)
     }
 
     fn least_answer_typed(&self, rows: &Rows, query: &Query) -> Result<usize, StoreError> {

@@ -31,6 +31,7 @@ use raft::store::{Rows, StoreError};
 use std::collections::BTreeSet;
 use std::ops::Index;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use world::{Event, Site, observe};
 
 /// The group, its configuration, and the rows of the shards that it has.
@@ -47,7 +48,7 @@ pub(crate) struct Shards {
     kept: Vec<ShardId>,
     /// The wall-clock time, in Unix milliseconds. It is kept from the first command on that names
     /// one, and 0 until then.
-    unix_ms: u64,
+    unix_ms: AtomicU64,
     /// The log time at which the last [outage](super::outages) has ended.
     resumed_ms: Option<u64>,
     /// Shards that are not Absent.
@@ -75,7 +76,7 @@ impl Shards {
             meta: Meta::default(),
             layout: Layout::default(),
             kept: Vec::new(),
-            unix_ms: 0,
+            unix_ms: AtomicU64::new(0),
             resumed_ms: None,
             copies: ByShard::default(),
             paused: BTreeSet::new(),
@@ -106,7 +107,7 @@ impl Shards {
         };
         self.shared.set_level(self.meta.level);
         self.follow_layout();
-        self.unix_ms = number(rows, keys::WALL_CLOCK)?;
+        self.unix_ms.store(number(rows, keys::WALL_CLOCK)?, Relaxed);
         Ok(())
     }
 
@@ -152,7 +153,19 @@ impl Shards {
 
     /// The wall-clock time; 0 while the group does not keep it.
     pub(crate) fn unix_ms(&self) -> u64 {
-        self.unix_ms
+        self.unix_ms.load(Relaxed)
+    }
+
+    /// Lets `read` see the wall-clock time that a dated command would [advance](Shards::advance)
+    /// to, if the group keeps that time.
+    pub(crate) fn at_date<T>(&self, unix_ms: u64, read: impl FnOnce() -> T) -> T {
+        let before = self.unix_ms();
+        if before > 0 {
+            self.unix_ms.store(before.max(unix_ms), Relaxed);
+        }
+        let result = read();
+        self.unix_ms.store(before, Relaxed);
+        result
     }
 
     pub(crate) fn is_paused(&self, shard: ShardId) -> bool {
@@ -291,7 +304,7 @@ impl Shards {
     ) -> Target {
         let unix_ms = match self.is_paused(shard) {
             true => Now::PAUSED_MS,
-            false => self.unix_ms,
+            false => self.unix_ms(),
         };
         Target {
             shard,
@@ -411,8 +424,8 @@ impl Shards {
 
     /// Advances the wall-clock time. It never goes back.
     pub(crate) fn advance(&mut self, rows: &mut Rows, unix_ms: u64) -> Result<(), StoreError> {
-        if unix_ms > self.unix_ms {
-            self.unix_ms = unix_ms;
+        if unix_ms > self.unix_ms() {
+            self.unix_ms.store(unix_ms, Relaxed);
             rows.put_hot(keys::WALL_CLOCK, &unix_ms.to_row())?;
         }
         Ok(())
@@ -456,9 +469,9 @@ impl Shards {
         let here = &self[shard];
         rows.put(&keys::shard(shard), &encode_shard(self.meta.level, here))?;
         // The row of a frozen copy is stored once.
-        if here.frozen && self.unix_ms > 0 {
+        if here.frozen && self.unix_ms() > 0 {
             let frozen_at = keys::frozen_at(shard, here.incarnation);
-            rows.put(&frozen_at, &self.unix_ms.to_row())?;
+            rows.put(&frozen_at, &self.unix_ms().to_row())?;
         }
         Ok(())
     }

@@ -336,94 +336,6 @@ impl Command {
         }
     }
 
-    /// The shard whose keys or sessions it may change while that is served.
-    pub fn changes(&self) -> Option<ShardId> {
-        // No wildcard: a move in copy passes loses the changes of a command that is missing here.
-        match self {
-            Command::Open { shard }
-            | Command::Close { shard, .. }
-            | Command::Write { shard, .. }
-            | Command::Execute { shard, .. }
-            | Command::Expire { shard }
-            | Command::Notice { shard, .. }
-            | Command::Backup(Step::Prepare { shard, .. }) => Some(*shard),
-            Command::Backup(Step::Load(load)) => Some(load.shard),
-            Command::Dated { command, .. } => command.changes(),
-            Command::Backup(
-                Step::Hold { .. } | Step::Resume { .. } | Step::End { .. } | Step::Restoring(_),
-            )
-            | Command::Backup(Step::Cut { .. } | Step::Archived { .. })
-            | Command::Bootstrap { .. }
-            | Command::Level { .. }
-            | Command::Enter(_)
-            | Command::Skip(_)
-            | Command::Freeze { .. }
-            | Command::FreezePlain { .. }
-            | Command::FreezeOlder { .. }
-            | Command::FreezeFor { .. }
-            | Command::Cancel { .. }
-            | Command::Redirect { .. }
-            | Command::List { .. }
-            | Command::Install { .. }
-            | Command::Turn(_)
-            | Command::Update { .. }
-            | Command::Salvage { .. }
-            | Command::Quota { .. }
-            | Command::Clocks(_)
-            | Command::Reserve { .. }
-            | Command::Release { .. }
-            | Command::Sweep { .. }
-            // These may change several, and keep their journals themselves.
-            | Command::Step { .. }
-            | Command::Notices(_)
-            | Command::Evict(_)
-            | Command::Index(_)
-            | Command::Feed(_)
-            | Command::Trim
-            | Command::EndFeeds => None,
-        }
-    }
-
-    /// Bytes of the keys and values in each of its operations.
-    pub fn sizes(&self) -> impl Iterator<Item = usize> {
-        self.ops().map(Op::bytes)
-    }
-
-    /// The operations of a client's write.
-    pub(crate) fn ops(&self) -> impl Iterator<Item = &Op> {
-        let (ops, step) = match self {
-            Command::Write { ops, .. } | Command::Execute { ops, .. } => (&ops[..], None),
-            Command::Step { step, .. } => (&[][..], Some(step)),
-            _ => (&[][..], None),
-        };
-        ops.iter()
-            .chain(step.into_iter().flat_map(|step| step.ops()))
-    }
-
-    /// The keys that its operations name, that it locks, or that its scripts have read.
-    pub(crate) fn keys(&self) -> Vec<&Bytes> {
-        let mut keys: Vec<_> = self.ops().flat_map(Op::key_list).collect();
-        match self {
-            Command::Dated { command, .. } => return command.keys(),
-            Command::Evict(victims) => keys.extend(victims.iter().map(|(key, _)| key)),
-            Command::Step { step, .. } => {
-                keys.extend(step.claims().flat_map(|claim| claim.keys.keys()));
-                keys.extend(step.effects().flat_map(|effects| effects.keys()));
-            }
-            _ => {}
-        }
-        keys
-    }
-
-    /// The keys with which a client's write or transaction begins. None: it goes on with one that
-    /// has locks, or is no client's.
-    pub fn first_keys(&self) -> Vec<&Bytes> {
-        match self {
-            Command::Step { step, .. } if step.has_locks() => Vec::new(),
-            _ => self.keys(),
-        }
-    }
-
     /// Whether one of its operations names a wall-clock time.
     pub fn names_unix_time(&self) -> bool {
         let names = |op: &_| matches!(op, kv_redis::Op::Write(write) if write.names_time_of_day());
@@ -442,6 +354,14 @@ impl Command {
             Op::Redis(op) => Some(op),
             _ => None,
         })
+    }
+
+    /// Its wall-clock time, or 0, and the command without that.
+    pub(crate) fn undated(self) -> (u64, Command) {
+        match self {
+            Command::Dated { unix_ms, command } => (unix_ms, *command),
+            command => (0, command),
+        }
     }
 
     /// Encodes the command for the log.

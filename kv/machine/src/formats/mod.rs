@@ -27,6 +27,7 @@ pub(crate) mod row;
 pub(crate) mod sets;
 pub(crate) mod state;
 pub(crate) mod target;
+mod touches;
 pub(crate) mod txn;
 pub mod value;
 pub mod wire;

@@ -2,6 +2,7 @@
 
 mod backup;
 mod collections;
+mod early;
 mod fixed_log;
 mod golden;
 mod golden_feeds;

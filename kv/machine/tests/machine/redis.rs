@@ -1,7 +1,7 @@
 //! Redis commands on the rows of a shard.
 
 #[path = "../../../redis/examples/differential/commands.rs"]
-mod commands;
+pub mod commands;
 
 use super::harness::One;
 use bytes::Bytes;
@@ -316,4 +316,24 @@ fn the_next_deadline_is_found_after_there_was_none() {
         assert!(has_deadline(&one), "{line}, asked again");
         one.redis("PERSIST a");
     }
+}
+
+#[test]
+fn a_scan_ends_its_step_among_many_deleted_keys() {
+    let mut one = One::at_level(NEWEST);
+    let each =
+        |line: &str| Vec::from_iter((0..9000).map(|n| op(&line.replace('#', &n.to_string()))));
+    for ops in each("set k# v").chunks(500) {
+        one.execute(ops.to_vec());
+    }
+    // Without a pin the deletions would remove the rows from memory, and leave no markers.
+    let _pin = one.rows.pin();
+    for ops in each("del k#").chunks(500) {
+        one.execute(ops.to_vec());
+    }
+    one.redis("set alive v");
+    let (mut found, cursor) = one.scan(0, 1000);
+    let (rest, end) = one.scan(cursor.expect("the first step gives up"), 1000);
+    found.extend(rest);
+    assert_eq!((found, end), (vec!["alive".into()], None));
 }

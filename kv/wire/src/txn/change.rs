@@ -79,6 +79,15 @@ impl Change {
         }
     }
 
+    /// The numbers of the pages of a collection that the change replaces or deletes.
+    pub fn pages(&self) -> Vec<u64> {
+        match self {
+            Change::Patch(patch, _) => patch.pages.keys().copied().collect(),
+            Change::Delta(delta, _) => delta.pages.iter().map(|(number, _)| *number).collect(),
+            Change::Delete | Change::Set(..) | Change::Write(..) => Vec::new(),
+        }
+    }
+
     /// Estimates the size of the change, with 12 bytes of overhead for each page or run.
     pub(super) fn bytes(&self) -> usize {
         match self {

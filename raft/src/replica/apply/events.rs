@@ -1,10 +1,11 @@
 //! What the apply task is asked to do.
 
+use super::loads::Misses;
 use super::typed::{TypedCommand, TypedQuery};
 use crate::measure::Stopwatch;
 use crate::replica::error::{ProposeError, ReadError};
 use crate::replica::flow::admission::Admitted;
-use crate::store::{Cold, Install, Installed, Stamp, StoreError};
+use crate::store::{Install, Installed, Stamp, StoreError};
 use bytes::Bytes;
 use raft_protocol::{Entry, Index, Membership, SnapshotMeta, Term};
 use std::sync::{Arc, OnceLock, Weak};
@@ -81,10 +82,7 @@ pub(crate) struct Attempt {
     pub(crate) query: Query,
     /// It is refused while so many bytes of replies wait to be sent.
     pub(crate) max_unsent: usize,
-    /// What it has waited for, each with the bytes that were loaded ahead.
-    pub(crate) misses: Vec<(Cold, u64)>,
-    /// How many of those it had waited for before.
-    pub(crate) repeated_misses: usize,
+    pub(crate) misses: Misses,
 }
 
 /// The two forms of a query.
@@ -115,6 +113,8 @@ pub(crate) enum Apply {
     Inspect(Query),
     /// A query that has waited for a block of the disk.
     Again(Attempt),
+    /// A round of loads for the entry at this index has ended.
+    Loaded(Index),
     /// The initial members have met, and this is the membership.
     Membership(Membership),
     /// Take a snapshot for followers.

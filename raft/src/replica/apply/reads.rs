@@ -4,7 +4,8 @@
 //! again, of a later state. Its answer is still that of one moment before its reply.
 
 use super::events::{Apply, Asked, Attempt};
-use super::{Applier, Query};
+use super::loads::Misses;
+use super::{Applier, Query, Turn};
 use crate::machine::Machine;
 use crate::measure::Limit;
 use crate::replica::error::{Fatal, ReadError};
@@ -12,23 +13,48 @@ use crate::replica::flow::reply_budget::ReplyBudget;
 use crate::store::{Cold, Rows, StoreError};
 use bytes::Bytes;
 use raft_protocol::Index;
+use std::collections::BTreeSet;
 use world::{Event, observe};
 
 /// Limit for the reads that wait for their index. Beyond it, reads are refused.
 pub(super) const MAX_WAITING_READS: usize = 16_384;
-/// Jobs that load blocks at a time. The log and the flushes need threads too.
-pub(super) const MAX_LOADS: usize = 16;
-/// A query that misses the blocks behind some that it has waited for is taken for a range or a long
-/// value. So many bytes are then loaded ahead, and twice as many each time, up to [`MAX_AHEAD`].
-const AHEAD: u64 = 64 << 10;
-const MAX_AHEAD: u64 = 1 << 20;
-/// After so many misses a query waits for the disk on this task, because each repeats all its work.
-const MAX_MISSES: usize = 1024;
-/// So it does after so many misses of what was loaded for it before. Otherwise it might never end,
-/// if the system's cache is smaller than what it reads.
-const MAX_REPEATED_MISSES: usize = 32;
+/// After so many rounds of loads a query waits for the disk on this task, because each repeats all
+/// its work.
+const MAX_ROUNDS: usize = 1024;
+/// So it does after so many rounds that have missed only what was loaded for it before. Otherwise
+/// it might never end, if the system's cache is smaller than what it reads.
+const MAX_REPEATED_ROUNDS: usize = 32;
 
 impl<M: Machine> Applier<M> {
+    /// Handles an event that changes no row, and so need not wait for the entries before it.
+    /// Returns any other.
+    pub(super) async fn query_event(&mut self, event: Apply) -> Result<Option<Apply>, Fatal> {
+        match event {
+            Apply::Reads { index, queries } if index <= self.store.applied_index() => {
+                self.trace_answers(index);
+                let mut turn = Turn::begin();
+                for query in queries {
+                    turn.share().await;
+                    self.read(query)?;
+                }
+            }
+            Apply::Reads { index, queries } => self.wait(index, queries),
+            Apply::RefuseReads => self.refuse_reads(&ReadError::NoLeader),
+            Apply::Inspect(query) => self.inspect(query)?,
+            Apply::Again(attempt) => self.answer(attempt)?,
+            Apply::Loaded(index) => self.loaded(index),
+            other => return Ok(Some(other)),
+        }
+        Ok(None)
+    }
+
+    pub(super) fn refuse_reads(&mut self, error: &ReadError) {
+        self.waiting = 0;
+        for query in std::mem::take(&mut self.reads).into_values().flatten() {
+            let _ = query.reply.send(Err(error.clone()));
+        }
+    }
+
     /// Keeps reads until their index is applied. That may take long if the state is being rebuilt.
     /// So reads whose clients have gone are dropped when the limit is reached, and then new ones
     /// are refused.
@@ -69,7 +95,7 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Reports to the simulation's checkers that the reads with this read index are answered next.
-    pub(super) fn trace_answers(&self, index: Index) {
+    fn trace_answers(&self, index: Index) {
         let applied = self.store.applied_index();
         observe(self.shared.site, Event::Answer { index, applied });
     }
@@ -89,23 +115,23 @@ impl<M: Machine> Applier<M> {
         self.answer(Attempt {
             query,
             max_unsent,
-            misses: Vec::new(),
-            repeated_misses: 0,
+            misses: Misses::default(),
         })
     }
 
-    /// Answers a query, refuses it, or has the block loaded that it lacks.
-    pub(super) fn answer(&mut self, attempt: Attempt) -> Result<(), Fatal> {
+    /// Answers a query, refuses it, or has the blocks loaded that it lacks.
+    fn answer(&mut self, attempt: Attempt) -> Result<(), Fatal> {
         if attempt.query.reply.is_closed() {
             return Ok(());
         }
         let (machine, time_ms, budget) = (&self.machine, self.time_ms, self.shared.flow.replies());
         let read = |rows: &Rows| read_within(machine, rows, time_ms, budget, &attempt);
+        let misses = &attempt.misses;
         let steps_aside =
-            attempt.misses.len() < MAX_MISSES && attempt.repeated_misses < MAX_REPEATED_MISSES;
-        let answer = match steps_aside {
+            misses.rounds < MAX_ROUNDS && misses.repeated_rounds < MAX_REPEATED_ROUNDS;
+        let (answer, mut prefetched) = match steps_aside {
             true => self.store.without_waiting(|rows| read(rows)),
-            false => read(self.store.rows()),
+            false => (read(self.store.rows()), Default::default()),
         };
         match answer {
             Ok(answer) => {
@@ -114,27 +140,25 @@ impl<M: Machine> Applier<M> {
                 }
                 let _ = attempt.query.reply.send(answer.ok_or(ReadError::Busy));
             }
-            Err(error) => self.load(error.cold().ok_or(error)?, attempt),
+            Err(error) => {
+                prefetched.cold.insert(error.cold().ok_or(error)?);
+                self.load(prefetched.cold, attempt);
+            }
         }
         Ok(())
     }
 
-    /// Loads a block in a task of its own, which then brings the query back.
-    fn load(&self, cold: Cold, mut attempt: Attempt) {
+    /// Loads what a query has missed in a task of its own, which then brings the query back.
+    fn load(&mut self, missed: BTreeSet<Cold>, mut attempt: Attempt) {
         world::mark!("read: waits for a block of the disk");
-        let precedes = |(earlier, ahead): &&(Cold, u64)| cold.follows(*earlier, ahead + AHEAD);
-        let earlier = attempt.misses.iter().rfind(precedes);
-        let ahead = earlier.map_or(0, |(_, ahead)| (2 * ahead).clamp(AHEAD, MAX_AHEAD));
-        let is_repeated = attempt.misses.iter().any(|(earlier, _)| *earlier == cold);
-        attempt.repeated_misses += usize::from(is_repeated);
-        let load = self.store.loader(cold, ahead);
-        let (shared, loads) = (self.shared.clone(), self.loads.clone());
+        self.prefetch.credit.earn_for_blocks(1);
+        let pieces = attempt.misses.next_round(missed);
+        let (shared, loads) = (self.shared.clone(), self.loader.load(&self.store, &pieces));
         world::sync::spawn(async move {
-            let _turn = loads.acquire().await;
-            if !attempt.query.reply.is_closed() {
-                shared.disk.job(load).await;
-                attempt.misses.push((cold, ahead));
-                shared.apply.send(Apply::Again(attempt));
+            tokio::select! {
+                biased;
+                () = attempt.query.reply.closed() => {}
+                () = loads => shared.apply.send(Apply::Again(attempt)),
             }
         });
     }

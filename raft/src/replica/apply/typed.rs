@@ -4,6 +4,7 @@
 //! The caller owns a slot, and the queues refer to it weakly: a caller that gives up frees its
 //! query at once. The apply task fills the slot, and then sends the caller an empty reply.
 
+use crate::footprint::Unapplied;
 use crate::machine::{LogPosition, TypedMachine};
 use crate::replica::flow::reply_budget::{Charge, ReplyBudget};
 use crate::store::{Rows, StoreError};
@@ -37,6 +38,16 @@ pub(crate) trait TypedQuery: Send + Sync {
         time_ms: u64,
         budget: &ReplyBudget,
     ) -> Result<(), StoreError>;
+
+    /// Like [`TypedQuery::read`] for an early read. Returns whether there is an answer.
+    fn read_early(
+        &self,
+        machine: &dyn Any,
+        rows: &Rows,
+        time_ms: u64,
+        unapplied: Unapplied<'_>,
+        budget: &ReplyBudget,
+    ) -> Result<bool, StoreError>;
 }
 
 /// The place for the reply to a command.
@@ -82,6 +93,11 @@ impl<M: TypedMachine> QuerySlot<M> {
     pub(crate) fn take(&self) -> Option<(M::Answer, Charge)> {
         lock(&self.answer).take()
     }
+
+    fn keep(&self, answer: M::Answer, budget: &ReplyBudget) {
+        let charge = budget.charge(M::answer_bytes(&answer));
+        *lock(&self.answer) = Some((answer, charge));
+    }
 }
 
 impl<M: TypedMachine> TypedQuery for QuerySlot<M> {
@@ -98,9 +114,20 @@ impl<M: TypedMachine> TypedQuery for QuerySlot<M> {
         budget: &ReplyBudget,
     ) -> Result<(), StoreError> {
         let machine: &M = machine.downcast_ref().expect(OWN_MACHINE);
-        let answer = machine.read_typed(rows, time_ms, &self.query)?;
-        let charge = budget.charge(M::answer_bytes(&answer));
-        *lock(&self.answer) = Some((answer, charge));
+        self.keep(machine.read_typed(rows, time_ms, &self.query)?, budget);
         Ok(())
+    }
+
+    fn read_early(
+        &self,
+        machine: &dyn Any,
+        rows: &Rows,
+        time_ms: u64,
+        unapplied: Unapplied<'_>,
+        budget: &ReplyBudget,
+    ) -> Result<bool, StoreError> {
+        let machine: &M = machine.downcast_ref().expect(OWN_MACHINE);
+        let answer = machine.read_early(rows, time_ms, &self.query, unapplied)?;
+        Ok(answer.map(|answer| self.keep(answer, budget)).is_some())
     }
 }

@@ -6,7 +6,7 @@ use crate::machine::Machine;
 use crate::replica::error::ChangeError;
 use crate::replica::handle::Replica;
 use crate::replica::options::Options;
-use raft_api::{Goal, MemberChange, Members};
+use raft_api::{Goal, MemberChange, Members, Transfer};
 use raft_protocol::{DiskId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use world::clock::Instant;
@@ -120,6 +120,11 @@ impl<M: Machine> Replica<M> {
     /// When a follower last answered while this member sent it a snapshot.
     pub fn snapshot_heard(&self) -> Option<Instant> {
         self.shared.transfers.receiver_heard()
+    }
+
+    /// The snapshots that this member is sending.
+    pub fn transfers(&self) -> Vec<Transfer> {
+        self.shared.transfers.under_way()
     }
 
     /// The members of the group, as this one knows them.

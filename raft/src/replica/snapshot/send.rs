@@ -1,5 +1,6 @@
 //! The leader's side of a snapshot transfer.
 
+use super::handle::Sent;
 use super::window::{LONGEST, Window};
 use crate::replica::consensus::events::Internal;
 use crate::replica::net::wire::{Answer, Call, Offer, decode, encode};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use raft_protocol::{Index, NodeId, Term};
 use std::sync::Arc;
 use std::time::Duration;
-use world::clock::sleep;
+use world::clock::{now, sleep};
 use world::net::Link;
 
 /// Time for the next answer. It doubles with each call in a row that fails, up to [`LONGEST`]. A
@@ -75,7 +76,7 @@ async fn transfer(
         chunks: snapshot.chunks,
     };
     let offer = encode(&offer.call());
-    let (mut failures, mut window) = (0, Window::new(link));
+    let (mut failures, mut window, mut began) = (0, Window::new(link), None);
     window.offer(offer.clone());
     loop {
         if shared.raft.term() != term {
@@ -97,7 +98,14 @@ async fn transfer(
             }
             Ok(Answer::Want(number)) => {
                 failures = 0;
-                shared.transfers.note_chunks(to, number);
+                let sent = Sent {
+                    chunks: number,
+                    all_chunks: snapshot.chunks,
+                    bytes: snapshot.bytes,
+                    began: *began.get_or_insert((now(), number)),
+                    heard: now(),
+                };
+                shared.transfers.note_sent(to, sent);
                 window.wanted(number);
                 while let Some((number, cursor)) = window.fill(snapshot.chunks) {
                     let (bytes, next) = chunk(shared, snapshot, number, cursor).await?;

@@ -323,7 +323,9 @@ impl Run {
     /// Brings what a read has missed into the caches, and `ahead` bytes behind missed blocks. An
     /// error shows again when the read is repeated. Blocks.
     pub(in crate::store) fn load(&self, missed: Missed, ahead: u64) {
-        self.directory.measures.loads.add(1);
+        let measures = &self.directory.measures;
+        measures.loads.add(1);
+        (measures.index_loads).add(u64::from(!matches!(missed, Missed::Blocks { .. })));
         let _ = match missed {
             Missed::Index(page) => self.read_index_page(page, Reach::Disk).map(drop),
             Missed::Filter(page) => self.read_filter_page(page, Reach::Disk).map(drop),

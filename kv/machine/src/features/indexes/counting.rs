@@ -2,6 +2,7 @@
 
 use super::Indexes;
 use super::reading::{Reader, State};
+use super::scanning::Rest;
 use crate::formats::index_query::Batch;
 use bytes::Bytes;
 use kv_search::messages::Counts;
@@ -59,9 +60,10 @@ impl Indexes {
 
 impl Reader<'_> {
     fn with_word(&self, word: &[u8]) -> Result<u64, StoreError> {
-        let (found, is_all) = self.postings(&Range::of_word(word), SAMPLE)?;
+        // Scores must not depend on the deletion markers that a member still has.
+        let (found, rest) = self.postings(&Range::of_word(word), SAMPLE, usize::MAX)?;
         let last = found.last().and_then(|last| posting::split(last));
-        Ok(match last.filter(|_| !is_all) {
+        Ok(match last.filter(|_| rest != Rest::Nothing) {
             Some((hash, _)) => ((found.len() as u64) << 32) / (u64::from(hash) + 1),
             None => found.len() as u64,
         })

@@ -226,13 +226,18 @@ impl Indexes {
         mut room: usize,
     ) -> Result<Batch, StoreError> {
         let mut batch = Batch::default();
-        for key in keys {
+        let fetch = |key: &Bytes, most| {
             let reader = self.reader(state, slot::shard(key, state.shards.total().max(1)), id);
             let reader = reader.filter(|reader| reader.index.definition.covers(key));
-            let key_state = reader.map(|reader| reader.fetch(key, Some(wanted), usize::MAX));
-            let key_state = match key_state.unwrap_or(Ok(DocumentState::Nothing)) {
+            let key_state = reader.map(|reader| reader.fetch(key, Some(wanted), most));
+            key_state.unwrap_or(Ok(DocumentState::Nothing))
+        };
+        let share = room / keys.len().max(1);
+        let prefetch = |_: &_| (state.rows).prefetch_each(keys.iter().map(|key| fetch(key, share)));
+        for key in keys {
+            let key_state = match fetch(key, usize::MAX) {
                 Err(error) if error.is_cold() && !batch.states.is_empty() => break,
-                key_state => key_state?,
+                key_state => key_state.inspect_err(prefetch)?,
             };
             room = room.saturating_sub(key_state.size());
             batch.states.push((key.clone(), key_state));

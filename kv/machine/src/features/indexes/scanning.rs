@@ -2,6 +2,7 @@
 
 use super::Indexes;
 use super::reading::{Reader, State};
+use crate::features::keys::listing::scan_markers;
 use crate::formats::index::PREFIX_LEN;
 use crate::formats::index_query::{Batch, Cursor, DocumentState, Stage};
 use crate::formats::keys::{ENTRIES, POSTINGS};
@@ -14,6 +15,15 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 /// A read of a range counts as so many rows.
 const RANGE_WORK: usize = 8;
+
+/// What a range has after the postings that were read.
+#[derive(PartialEq)]
+pub(super) enum Rest {
+    Nothing,
+    Unread,
+    /// Whatever follows this deleted posting, at which the read has given up.
+    After(Bytes),
+}
 
 /// One step.
 struct Scan {
@@ -30,6 +40,11 @@ impl Scan {
 
     fn spend(&mut self, rows: usize) {
         self.rows = self.rows.saturating_sub(rows);
+    }
+
+    /// Ends the step, and moves its cursor behind a deletion marker.
+    fn end_after(&mut self, marker: &[u8], cursor: &mut Vec<u8>) {
+        (self.rows, *cursor) = (0, [marker, &[0]].concat());
     }
 
     fn add(&mut self, key: Bytes, state: DocumentState) {
@@ -117,30 +132,36 @@ impl Reader<'_> {
                     self.index_rows.row(ENTRIES, from),
                     self.index_rows.end(ENTRIES),
                 );
-                let found = self.state.rows.range(&start, &end, scan.rows, scan.bytes)?;
+                let rows = self.state.rows;
+                let found = rows.stretch(&start, &end, scan.rows, scan.bytes, scan_markers())?;
                 scan.spend(RANGE_WORK);
-                for (row, value) in &found {
+                for (row, value) in &found.rows {
                     let key = row.slice(PREFIX_LEN..);
                     let state = self.find(&key, Some(value))?;
                     from.clear();
                     from.extend(key.iter().chain(&[0]));
                     scan.add(key, state);
                     if scan.bytes == 0 {
-                        break;
+                        return Ok(false);
                     }
                 }
-                Ok(found.is_empty())
+                if let Some(marker) = &found.given_up_at {
+                    scan.end_after(&marker[PREFIX_LEN..], from);
+                }
+                Ok(found.rows.is_empty() && found.given_up_at.is_none())
             }
             Stage::Postings(ranges) => {
                 let Some(range) = ranges.last_mut() else {
                     return Ok(true);
                 };
-                let (found, is_all) = self.postings(range, scan.rows)?;
+                let (found, rest) = self.postings(range, scan.rows, scan_markers())?;
                 scan.spend(RANGE_WORK);
-                for posting in &found {
-                    let damaged = || self.state.rows.damaged("a posting without a key");
-                    let key = posting.slice_ref(posting::split(posting).ok_or_else(damaged)?.1);
-                    let state = self.find(&key, None)?;
+                let (rows, key_of) = (self.state.rows, |of| self.key_of(of));
+                for (number, posting) in found.iter().enumerate() {
+                    let key = key_of(posting)?;
+                    let find = |posting| self.find(&key_of(posting)?, None);
+                    let prefetch = |_: &_| rows.prefetch_each(found[number..].iter().map(find));
+                    let state = self.find(&key, None).inspect_err(prefetch)?;
                     range.0.clear();
                     range.0.extend(posting.iter().chain(&[0]));
                     scan.add(key, state);
@@ -148,38 +169,53 @@ impl Reader<'_> {
                         return Ok(false);
                     }
                 }
-                if is_all {
-                    ranges.pop();
+                match rest {
+                    Rest::Nothing => drop(ranges.pop()),
+                    Rest::After(marker) => scan.end_after(&marker, &mut range.0),
+                    Rest::Unread => {}
                 }
                 Ok(false)
             }
         }
     }
 
-    /// The first postings of a range, up to a limit from 1 on, and whether that is all.
+    fn key_of(&self, posting: &Bytes) -> Result<Bytes, StoreError> {
+        let damaged = || self.state.rows.damaged("a posting without a key");
+        Ok(posting.slice_ref(posting::split(posting).ok_or_else(damaged)?.1))
+    }
+
+    /// The first postings of a range, up to a limit from 1 on, and what follows them.
     pub(super) fn postings(
         &self,
         range: &Range,
         limit: usize,
-    ) -> Result<(Vec<Bytes>, bool), StoreError> {
+        max_markers: usize,
+    ) -> Result<(Vec<Bytes>, Rest), StoreError> {
         let [from, to] = [&range.0, &range.1].map(|end| self.index_rows.row(POSTINGS, end));
         let most = Threshold::SearchBytes.get();
-        let found = self
-            .state
-            .rows
-            .range(&from, &to, limit, most + 2 * kv_wire::api::MAX_KEY)?;
+        let max_bytes = most + 2 * kv_wire::api::MAX_KEY;
+        let stretch = (self.state.rows).stretch(&from, &to, limit, max_bytes, max_markers)?;
+        let found = stretch.rows;
         // A range ends before the row that would exceed its bytes, and no posting is that long.
         let bytes: usize = found.iter().map(|(row, _)| row.len()).sum();
-        let is_all = found.len() < limit && bytes < most;
+        let rest = match stretch.given_up_at {
+            Some(marker) => Rest::After(marker.slice(PREFIX_LEN..)),
+            None if found.len() < limit && bytes < most => Rest::Nothing,
+            None => Rest::Unread,
+        };
         let postings = found.into_iter().map(|(row, _)| row.slice(PREFIX_LEN..));
-        Ok((postings.collect(), is_all))
+        Ok((postings.collect(), rest))
     }
 
     fn choose(&self, plan: &Plan, scan: &mut Scan) -> Result<Vec<Range>, StoreError> {
         let mut count = |range: &Range, limit| {
-            let (found, is_all) = self.postings(range, limit)?;
+            let (found, rest) = self.postings(range, limit, scan_markers())?;
             scan.spend(RANGE_WORK + found.len() / 4);
-            Ok(if is_all { found.len() } else { limit })
+            Ok(if rest == Rest::Nothing {
+                found.len()
+            } else {
+                limit
+            })
         };
         plan.choose(self.index.tally.sums.wide > 0, &mut count)
     }

@@ -22,6 +22,20 @@ const SHARDS: usize = 256;
 /// Most bytes of the rows that one step deletes.
 const SWEPT_BYTES: usize = 1 << 20;
 
+/// Rows with their keys, and the phase after them. `None`: the index is gone.
+type Slice = (Vec<(Bytes, Bytes)>, Option<Phase>);
+
+/// The work after which a [`Step::Proceed`] ends.
+fn step_work() -> usize {
+    4 * Threshold::ScanKeys.get()
+}
+
+/// The work of taking these rows: their number, or their KiB.
+fn work_of(found: &[(Bytes, Bytes)]) -> usize {
+    let bytes: usize = found.iter().map(|(_, value)| value.len()).sum();
+    found.len().max(bytes >> 10)
+}
+
 impl Indexes {
     /// Executes a step.
     pub(crate) fn step(
@@ -126,7 +140,7 @@ impl Indexes {
 
     fn proceed(&mut self, space: &Space, rows: &mut Rows) -> Result<Ack, StoreError> {
         let unfinished = Vec::from_iter(self.unfinished(space.has_space(rows, 0)).take(SHARDS));
-        let (mut left, due) = (4 * Threshold::ScanKeys.get(), self.due);
+        let (mut left, due) = (step_work(), self.due);
         for (shard, id, phase) in unfinished {
             let mut phase = Some(phase);
             while left > 0 && self.due < due + Threshold::ScanKeys.get() {
@@ -142,6 +156,66 @@ impl Indexes {
         Ok(Ack::Done)
     }
 
+    /// The rows of the keys that a backfill takes next, and the phase after them.
+    fn rows_to_fill(&self, rows: &Rows, shard: ShardId, cursor: u64) -> Result<Slice, StoreError> {
+        let prefix = keys::numbered(shard, self.copies[&shard].generation, DATA, &[]);
+        let (from, count) = (Place::from_cursor(cursor), Threshold::ScanKeys.get());
+        let (found, next) =
+            listing::step(rows, &prefix, from.unwrap_or_default(), count, usize::MAX)?;
+        let next = next.map_or(Phase::Complete, |next| Phase::Backfill(next.cursor()));
+        Ok((found, Some(next)))
+    }
+
+    /// The rows of a dropped index that are deleted next, and the phase after them, if any are left.
+    fn rows_to_sweep(
+        &self,
+        rows: &Rows,
+        shard: ShardId,
+        id: IndexId,
+        swept: &[u8],
+    ) -> Result<Slice, StoreError> {
+        let index_rows = self.rows_of(shard, id);
+        let swept = [&keys::copy(shard, index_rows.1)[..], swept].concat();
+        for kind in [ENTRIES, POSTINGS] {
+            let (start, end) = (index_rows.row(kind, &[]), index_rows.end(kind));
+            let count = Threshold::ScanKeys.get();
+            let found = rows.range((&start[..]).max(&swept), &end, count, SWEPT_BYTES)?;
+            if let Some((last, _)) = found.last() {
+                let next = Phase::Dropped(Bytes::copy_from_slice(&last[COPY_LEN..]));
+                return Ok((found, Some(next)));
+            }
+        }
+        Ok((Vec::new(), None))
+    }
+
+    /// [Prefetches](Rows::prefetch) the rows that a step will probably need.
+    pub(crate) fn prefetch(&self, shards: &Shards, space: &Space, rows: &Rows, step: &Step) {
+        match step {
+            Step::Update(all) => self.prefetch_updates(shards, rows, all),
+            Step::Proceed => self.prefetch_slices(space, rows),
+            Step::Install(_) | Step::Drop(_) => {}
+        }
+    }
+
+    fn prefetch_slices(&self, space: &Space, rows: &Rows) {
+        let mut left = step_work();
+        for (shard, id, phase) in self.unfinished(space.has_space(rows, 0)).take(SHARDS) {
+            let mut phase = Some(phase);
+            while left > 0 {
+                let slice = match phase {
+                    Some(Phase::Backfill(cursor)) => self.rows_to_fill(rows, shard, cursor),
+                    Some(Phase::Dropped(swept)) => self.rows_to_sweep(rows, shard, id, &swept),
+                    Some(Phase::Complete) | None => break,
+                };
+                let Some((found, next)) = rows.prefetch(slice) else {
+                    left = left.saturating_sub(Threshold::ScanKeys.get());
+                    break;
+                };
+                (left, phase) = (left.saturating_sub(work_of(&found)), next);
+            }
+        }
+    }
+
     /// Marks the documents among some keys. Returns the number of those keys, and the next phase.
     fn fill(
         &mut self,
@@ -151,10 +225,7 @@ impl Indexes {
         cursor: u64,
     ) -> Result<(usize, Option<Phase>), StoreError> {
         let definition = self.index_mut(shard, id).definition.clone();
-        let prefix = keys::numbered(shard, self.copies[&shard].generation, DATA, &[]);
-        let from = Place::from_cursor(cursor).unwrap_or_default();
-        let (found, next) = listing::step(rows, &prefix, from, Threshold::ScanKeys.get())?;
-        let bytes: usize = found.iter().map(|(_, value)| value.len()).sum();
+        let (found, next) = self.rows_to_fill(rows, shard, cursor)?;
         for (row, value) in &found {
             if let Some(key) = keys::key_in(&row[COPY_LEN..]).filter(|key| definition.covers(key))
                 && value::head(rows, value)?.value.kind() == definition.kind
@@ -163,8 +234,7 @@ impl Indexes {
                 self.mark(rows, shard, Bytes::copy_from_slice(key));
             }
         }
-        let next = next.map_or(Phase::Complete, |next| Phase::Backfill(next.cursor()));
-        Ok((found.len().max(bytes >> 10), Some(next)))
+        Ok((work_of(&found), next))
     }
 
     /// Deletes some rows. Returns their number, and the next phase unless the index is gone.
@@ -175,26 +245,14 @@ impl Indexes {
         id: IndexId,
         swept: &[u8],
     ) -> Result<(usize, Option<Phase>), StoreError> {
-        let index_rows = self.rows_of(shard, id);
-        let swept = [&keys::copy(shard, index_rows.1)[..], swept].concat();
-        for kind in [ENTRIES, POSTINGS] {
-            let (start, count) = (index_rows.row(kind, &[]), Threshold::ScanKeys.get());
-            let found = rows.range(
-                (&start[..]).max(&swept),
-                &index_rows.end(kind),
-                count,
-                SWEPT_BYTES,
-            )?;
-            let Some((last, _)) = found.last() else {
-                continue;
-            };
-            let next = Phase::Dropped(Bytes::copy_from_slice(&last[COPY_LEN..]));
-            let bytes: usize = found.iter().map(|(_, value)| value.len()).sum();
-            for (row, value) in &found {
-                rows.known(row, Some(value.clone())).remove();
-            }
-            return Ok((found.len().max(bytes >> 10), Some(next)));
+        let (found, next) = self.rows_to_sweep(rows, shard, id, swept)?;
+        for (row, value) in &found {
+            rows.known(row, Some(value.clone())).remove();
         }
+        if next.is_some() {
+            return Ok((work_of(&found), next));
+        }
+        let index_rows = self.rows_of(shard, id);
         world::mark!("index: the last rows of a dropped one are deleted");
         rows.delete(&index_rows.definition())?;
         rows.delete(&index_rows.tally())?;

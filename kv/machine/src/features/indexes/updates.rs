@@ -41,6 +41,24 @@ impl Indexes {
         Ok(Ack::Done)
     }
 
+    /// [Prefetches](Rows::prefetch) the rows of the keys of some updates, and their entries.
+    pub(super) fn prefetch_updates(&self, shards: &Shards, rows: &Rows, all: &[Update]) {
+        for Update { key, .. } in all {
+            let shard = slot::shard(key, shards.total().max(1));
+            let Some(shard_indexes) = self.copies.get(&shard) else {
+                continue;
+            };
+            rows.prefetch(rows.get(&keys::data(shard, shard_indexes.generation, key)));
+            for (id, _) in shard_indexes.covering(key) {
+                let index_rows = self.rows_of(shard, id);
+                rows.prefetch(rows.get(&index_rows.tally()));
+                if let Some(Some((label, first))) = rows.prefetch(index_rows.label(rows, key)) {
+                    rows.prefetch(index_rows.entry(rows, key, label, first));
+                }
+            }
+        }
+    }
+
     fn update(
         &mut self,
         rows: &mut Rows,

@@ -153,7 +153,15 @@ impl Keys {
         count: u64,
     ) -> Result<Step, StoreError> {
         let target = shards.target(shard, &shards[shard], 0, 0);
-        let (found, next) = self.rows_of(shards, rows, &target, from, count as u32, database)?;
+        let (found, next) = self.rows_of(
+            shards,
+            rows,
+            &target,
+            from,
+            count as u32,
+            database,
+            usize::MAX,
+        )?;
         let mut all = Vec::with_capacity(found.len());
         for (row, value) in found {
             if let Some(key) =

@@ -2,7 +2,7 @@
 //! from its deadline on, whether its rows are deleted or not.
 
 use super::changes::Changes;
-use super::read_ahead::read_rows_of;
+use super::read_ahead::prefetch_changed;
 use super::{Keys, cuts};
 use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Report;
@@ -121,22 +121,16 @@ impl Keys {
         }
     }
 
-    /// Reads the rows that the next step would delete, and hands `note` the result for each key.
-    pub(crate) fn read_expired(
-        &self,
-        rows: &Rows,
-        target: Target,
-        locked: Locked<'_>,
-        note: &mut dyn FnMut(Result<(), StoreError>),
-    ) -> Result<(), StoreError> {
-        note((target.pages()).read_reaped(rows, &self.copies[&target.shard].first_grave));
-        for (row, _) in self.due_deadlines(rows, target, locked)? {
+    /// [Prefetches](Rows::prefetch) the rows that the next step would delete.
+    pub(crate) fn prefetch_expired(&self, rows: &Rows, target: Target, locked: Locked<'_>) {
+        let first_grave = &self.copies[&target.shard].first_grave;
+        rows.prefetch(target.pages().read_reaped(rows, first_grave));
+        let due = rows.prefetch(self.due_deadlines(rows, target, locked));
+        for (row, _) in due.unwrap_or_default() {
             if let Some((_, key)) = keys::deadline_in(&row) {
-                read_rows_of(rows, &target, key, note);
-                note(absence::last_deleted(rows, &target, absence::bucket(key)).map(drop));
+                prefetch_changed(rows, &target, key);
             }
         }
-        Ok(())
     }
 
     /// The earliest time in an index of deadlines ([`DEADLINES`] or [`DATES`]), of all shards that

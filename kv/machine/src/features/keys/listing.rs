@@ -27,24 +27,33 @@ const LARGEST: usize = 32;
 /// Rows with their keys, and the place of the next one.
 type Step = (Vec<(Bytes, Bytes)>, Option<Place>);
 
+/// The most deletion markers that one step of a client's scan passes.
+pub(crate) fn scan_markers() -> usize {
+    8 * Threshold::ScanKeys.get()
+}
+
 /// About `count` of the rows that have a prefix, and after it a place from `from` on. All rows that
-/// share a place are in the same step, so the next place is a complete cursor.
+/// share a place are in the same step, so the next place is a complete cursor. It may have fewer
+/// rows or none if it has passed `max_markers` deletion markers: see [`Rows::stretch`].
 pub(crate) fn step(
     rows: &Rows,
     prefix: &[u8],
     from: Place,
     count: usize,
+    max_markers: usize,
 ) -> Result<Step, StoreError> {
     let at = |place: Place| [prefix, &place.to_bytes()].concat();
     let end = [prefix, &[u8::MAX]].concat();
-    let mut found = rows.range(&at(from), &end, count, SCAN_BYTES)?;
-    let Some((last, _)) = found.last() else {
+    let first = rows.stretch(&at(from), &end, count, SCAN_BYTES, max_markers)?;
+    let mut found = first.rows;
+    let Some(last) = (first.given_up_at.as_ref()).or(found.last().map(|(last, _)| last)) else {
         return Ok((found, None));
     };
     let next = Place::from_bytes(&last[prefix.len()..]).and_then(Place::next);
     let (after, until) = ([&last[..], &[0]].concat(), next.map_or(end.clone(), at));
     found.append(&mut rows.range(&after, &until, usize::MAX, usize::MAX)?);
-    let is_last = rows.range(&until, &end, 1, 1)?.is_empty();
+    let rest = rows.stretch(&until, &end, 1, 1, max_markers)?;
+    let is_last = rest.rows.is_empty() && rest.given_up_at.is_none();
     Ok((found, next.filter(|_| !is_last)))
 }
 
@@ -62,7 +71,13 @@ pub(crate) fn largest(
     };
     let now = shards.target(shard, here, here.time(now_ms), 0).now;
     let prefix = [&keys::copy(shard, here.generation())[..], &[DATA]].concat();
-    let (found, next) = step(rows, &prefix, from, Threshold::ScanKeys.get())?;
+    let (found, next) = step(
+        rows,
+        &prefix,
+        from,
+        Threshold::ScanKeys.get(),
+        scan_markers(),
+    )?;
     let mut keys = Vec::with_capacity(found.len());
     for (row, value) in found {
         let head = value::head(rows, &value)?;
@@ -96,7 +111,8 @@ impl Keys {
             return Ok(Response::Invalid(format!("{from} is not a cursor")));
         };
         let target = shards.target(shard, here, here.time(now_ms), 0);
-        let (found, next) = self.rows_of(shards, rows, &target, from, count, filter.database)?;
+        let (database, markers) = (filter.database, scan_markers());
+        let (found, next) = self.rows_of(shards, rows, &target, from, count, database, markers)?;
         let (mut keys, now) = (Vec::with_capacity(found.len()), target.now);
         for (row, value) in found {
             let row = row.slice(keys::COPY_LEN..);
@@ -122,6 +138,7 @@ impl Keys {
         from: Place,
         count: u32,
         database: u8,
+        max_markers: usize,
     ) -> Result<Step, StoreError> {
         let (lists, count) = (target.lists(), u64::from(count.max(1)));
         let most = |count: u64| (count as usize).min(Threshold::ScanKeys.get());
@@ -132,14 +149,25 @@ impl Keys {
         if lists.listed(rows)?.complete & bit(database) == 0 {
             let prefix = [&keys::copy(target.shard, target.generation)[..], &[DATA]].concat();
             let each = self.counters(target.shard).keys / database_keys;
-            return step(rows, &prefix, from, most(count.saturating_mul(each.max(1))));
+            let count = most(count.saturating_mul(each.max(1)));
+            return step(rows, &prefix, from, count, max_markers);
         }
         world::mark!("scan: it reads the list of its database");
-        let (mut found, next) = step(rows, &lists.prefix(database), from, most(count))?;
-        for (row, value) in &mut found {
-            *row = lists.data(row);
-            let missing = || rows.damaged("a listed key does not exist");
-            *value = rows.get(row)?.ok_or_else(missing)?;
+        let (mut found, next) = step(
+            rows,
+            &lists.prefix(database),
+            from,
+            most(count),
+            max_markers,
+        )?;
+        found.iter_mut().for_each(|(row, _)| *row = lists.data(row));
+        let missing = || rows.damaged("a listed key does not exist");
+        for number in 0..found.len() {
+            let prefetch = |_: &_| {
+                rows.prefetch_each(found[number..].iter().map(|(row, _)| rows.get(row)));
+            };
+            let value = rows.get(&found[number].0).inspect_err(prefetch)?;
+            found[number].1 = value.ok_or_else(missing)?;
         }
         Ok((found, next))
     }

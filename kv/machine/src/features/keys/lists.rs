@@ -83,7 +83,8 @@ impl Keys {
         let mut listed = lists.listed(rows)?;
         let prefix = [&keys::copy(shard, lists.1)[..], &[DATA]].concat();
         let from = Place::from_cursor(listed.cursor).unwrap_or_default();
-        let (found, next) = super::listing::step(rows, &prefix, from, Threshold::ScanKeys.get())?;
+        let (found, next) =
+            super::listing::step(rows, &prefix, from, Threshold::ScanKeys.get(), usize::MAX)?;
         for key in found
             .iter()
             .filter_map(|(row, _)| keys::key_in(&row[COPY_LEN..]))

@@ -1,32 +1,42 @@
-//! Reads the rows that a change of a key replaces, before the change is applied.
+//! [Prefetches](Rows::prefetch) the rows that a change of a key replaces, before it is applied.
 
-use crate::formats::keys;
 use crate::formats::target::Target;
-use raft::store::{Rows, StoreError};
+use crate::formats::value::Head;
+use crate::formats::{absence, keys};
+use raft::store::Rows;
 
 /// The pieces of a value that has more are not read, because a change may need only a few.
 const MAX_PIECES: u32 = 64;
 
-/// Reads the row of a key, its rows in the indexes of deadlines, and the pieces of its value. Hands
-/// `note` the result of each lookup.
-pub(crate) fn read_rows_of(
-    rows: &Rows,
-    target: &Target,
-    key: &[u8],
-    note: &mut dyn FnMut(Result<(), StoreError>),
-) {
-    let head = match target.pages().head(rows, key) {
-        Ok(Some(head)) => head,
-        other => return note(other.map(drop)),
-    };
-    note(Ok(()));
+/// Prefetches the row of a key, its rows in the indexes of deadlines, and the pieces of its value.
+/// Returns its head, if that is at hand.
+pub(crate) fn prefetch_key(rows: &Rows, target: &Target, key: &[u8]) -> Option<Head> {
+    let head = rows.prefetch(target.pages().head(rows, key))??;
     let (shard, generation) = (target.shard, target.generation);
     for row in keys::indices(head.due(), &keys::data(shard, generation, key)) {
-        note(rows.get(&row).map(drop));
+        rows.prefetch(rows.get(&row));
     }
     if let pieces @ ..=MAX_PIECES = head.value.pieces() {
         for row in (0..pieces).map(|number| keys::piece(shard, generation, key, number)) {
-            note(rows.get(&row).map(drop));
+            rows.prefetch(rows.get(&row));
+        }
+    }
+    Some(head)
+}
+
+/// Like [`prefetch_key`], with the rows of its shard that record a creation or a deletion.
+pub(crate) fn prefetch_changed(rows: &Rows, target: &Target, key: &[u8]) -> Option<Head> {
+    rows.prefetch(absence::last_deleted(rows, target, absence::bucket(key)));
+    rows.prefetch(rows.get(&keys::counters(target.shard)));
+    prefetch_key(rows, target, key)
+}
+
+/// Like [`prefetch_changed`], with these pages of the key's collection.
+pub(crate) fn prefetch_pages(rows: &Rows, target: &Target, key: &[u8], pages: Vec<u64>) {
+    let head = prefetch_changed(rows, target, key);
+    if let Some(collection) = head.and_then(|head| head.value.paged()) {
+        for page in pages {
+            rows.prefetch(rows.get(&target.pages().row(collection, page)));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::replica::apply::events::Asked;
-use crate::replica::apply::prefetch::ROWS_PER_BLOCK;
+use crate::replica::apply::typed::QuerySlot;
 use world::disk::SimDiskOptions;
 
 type Answer = oneshot::Receiver<Result<Bytes, ReadError>>;
@@ -66,24 +66,26 @@ fn a_read_ends_also_when_the_cache_keeps_nothing() {
 }
 
 #[test]
-fn a_read_of_many_cold_rows_steps_aside_for_each() {
+fn a_read_of_many_cold_rows_steps_aside_for_each_unless_it_prefetches_them() {
     block_on_test(async {
-        let (mut applier, _ends) = cold_and_warm(200).await;
-        let keys = Vec::from_iter((10..80).rev().map(|n| n.to_string()));
-        for key in &keys {
-            (applier.store.rows_mut().put(key.as_bytes(), &[7; 5000])).unwrap();
+        for (first, rounds) in [("", 70), ("all ", 1)] {
+            let (mut applier, _ends) = cold_and_warm(200).await;
+            let keys = Vec::from_iter((10..80).rev().map(|n| n.to_string()));
+            for key in &keys {
+                (applier.store.rows_mut().put(key.as_bytes(), &[7; 5000])).unwrap();
+            }
+            applier.store.applied(2, 1, 1);
+            applier.flush(true);
+            applier.store.done().await.unwrap();
+            let cold = ask(&mut applier, &format!("{first}{}", keys.join(" ")));
+            assert_eq!(until(&mut applier, cold).await.1, rounds);
+            assert!(!applier.store.has_waited());
         }
-        applier.store.applied(2, 1, 1);
-        applier.flush(true);
-        applier.store.done().await.unwrap();
-        let cold = ask(&mut applier, &keys.join(" "));
-        assert_eq!(until(&mut applier, cold).await.1, 70);
-        assert!(!applier.store.has_waited());
     });
 }
 
 #[test]
-fn after_one_cold_row_entries_wait_for_the_disk_no_more() {
+fn entries_do_not_wait_for_the_disk_on_their_task() {
     block_on_test(async {
         let disk = disk("a");
         let (_, mut applier, _ends) = applier(&disk).await;
@@ -95,37 +97,56 @@ fn after_one_cold_row_entries_wait_for_the_disk_no_more() {
         applier.flush(true);
         applier.store.done().await.unwrap();
         disk.set_options(SimDiskOptions {
-            cached_reads: Some(200),
+            cached_reads: Some(1000),
             ..disk.options()
         });
-        let entries = |from, to| Vec::from_iter((from..to).map(|n| committed(n, &key(n))));
-        applier.entries(entries(2, 3)).await.unwrap();
-        applier.entries(entries(3, 100)).await.unwrap();
+        world::clock::sleep(Duration::from_millis(5)).await;
+        let entries = Vec::from_iter((2..100).map(|n| committed(n, &key(n))));
+        applier.entries(entries).await.unwrap();
         assert_eq!(applier.store.applied_index(), 99);
-        assert!(!applier.store.has_waited());
-        assert_eq!(applier.store.measures().blocking_reads.get(), 1);
-
-        applier.prefetch_rows = 0;
-        let unexpected = vec![committed(100, &key(0))];
-        applier.entries(unexpected).await.unwrap();
-        assert!(applier.store.has_waited());
+        applier.store.has_waited();
+        let measures = applier.store.measures();
+        assert_eq!(measures.blocking_reads.get(), 0);
+        assert_eq!(measures.loads.get(), 98);
     });
 }
 
 #[test]
-fn a_single_cold_row_has_only_a_few_warm_ones_looked_up_twice() {
+fn reads_pass_an_entry_that_waits_for_the_disk_unless_it_may_change_their_keys() {
     block_on_test(async {
         let (mut applier, _ends) = cold_and_warm(8).await;
-        applier.entries(vec![committed(2, b"cold")]).await.unwrap();
-        let mut left = Vec::new();
-        for index in 3..3 + 2 * ROWS_PER_BLOCK as u64 {
-            let warm = vec![committed(index, b"warm")];
-            applier.entries(warm).await.unwrap();
-            left.push(applier.prefetch_rows);
-        }
-        let last = left.iter().position(|rows| *rows == 0);
-        assert_eq!(last, Some(ROWS_PER_BLOCK - 1));
-        assert_eq!(left.last(), Some(&0));
+        let commands = [&b"cold"[..], b"other", b"anything"];
+        let entries = (2..).zip(commands).map(|(n, key)| committed(n, key));
+        applier.committed.extend(entries);
+        applier.prefetch.credit.earn_for_blocks(1);
+        let asked = [
+            (1, &b"other"[..], true),
+            (2, b"other", true),
+            (3, b"warm", true),
+            (3, b"other", false),
+            (2, b"cold", false),
+            (4, b"warm", false),
+            (5, b"warm", false),
+        ];
+        let ask = |(index, key, _): (u64, &'static [u8], bool)| {
+            let slot = Arc::new(QuerySlot::<NoopMachine>::new(key));
+            let ((reply, answer), typed) = (oneshot::channel(), Arc::downgrade(&slot));
+            let queries = vec![Query::new(Asked::Typed(typed), reply)];
+            applier.shared.apply.send(Apply::Reads { index, queries });
+            (slot, answer)
+        };
+        let mut answers = asked.map(ask);
+        applier.shared.apply.send(Apply::TakeSnapshot);
+        applier.prefetch_from(2, false, &mut Turn::begin()).await;
+        applier.serve_while_loading(2).await.unwrap();
+        assert_eq!(applier.store.applied_index(), 1);
+        let answered = answers.each_mut().map(|(_, of)| of.try_recv().is_ok());
+        assert_eq!(answered, asked.map(|(.., is_early)| is_early));
+        assert_eq!(answers[2].0.take().unwrap().0, "memory");
+        assert_eq!((applier.waiting, applier.deferred.len()), (4, 1));
+
+        applier.entries(Vec::new()).await.unwrap();
+        assert_eq!(applier.waiting, 1, "only entry 5 is missing");
     });
 }
 

@@ -1,6 +1,7 @@
 //! Queries and answers that pass the apply task as values.
 
 use super::*;
+use crate::footprint::Unapplied;
 use crate::replica::apply::typed::QuerySlot;
 
 /// Its answers are the bytes of [`Machine::read`], as a value.
@@ -25,6 +26,17 @@ impl crate::TypedMachine for NoopMachine {
         query: &Self::Query,
     ) -> Result<Bytes, StoreError> {
         self.read(rows, time_ms, query)
+    }
+
+    fn read_early(
+        &self,
+        rows: &Rows,
+        time_ms: u64,
+        key: &Self::Query,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let answer = (!unapplied.may_change(key)).then(|| self.read(rows, time_ms, key));
+        answer.transpose()
     }
 
     fn least_answer_typed(&self, rows: &Rows, query: &Self::Query) -> Result<usize, StoreError> {
