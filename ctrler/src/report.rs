@@ -5,18 +5,21 @@
 
 mod activity;
 mod history;
+mod last_minute;
 mod overload;
 mod reporter;
 mod round_trips;
 mod sight;
+mod storage;
 
 pub use activity::{Activity, Latencies};
 pub use ctrler_client::report::{Arriving, OldLock, Rate, Sizes};
 pub use history::{PERIOD, WINDOW};
 pub use overload::Overload;
-pub use raft_api::{Ailment, Health};
+pub use raft_api::{Ailment, Health, Transfer};
 pub use reporter::Reporter;
 pub use sight::{Sight, Store};
+pub use storage::Storage;
 
 use bytes::Bytes;
 use ctrler_client::leases::Leases;
@@ -65,6 +68,10 @@ pub enum Request {
     Leases,
     /// Asks whether its disk is so short that it refuses to lead.
     IsShort,
+    /// Asks for its [`Storage`].
+    Storage,
+    /// Asks a leader for each [`Transfer`] of its state that is under way.
+    Transfers,
 }
 
 /// The answer to a [`Request`].
@@ -101,6 +108,10 @@ pub enum Response {
     Leases(Leases),
     /// To IsShort.
     IsShort(bool),
+    /// To Storage.
+    Storage(Storage),
+    /// To Transfers.
+    Transfers(Vec<Transfer>),
 }
 
 /// Asks a server whether it has heard that its removal from its group is committed. `None`: it does
@@ -233,6 +244,9 @@ pub struct Report {
     /// The work that it refuses, and the memory that it has charged. Likewise.
     #[serde(skip)]
     pub overload: Option<Overload>,
+    /// How its memory and its disk serve its data. Likewise.
+    #[serde(skip)]
+    pub storage: Option<Storage>,
 }
 
 /// A server's use of TLS. Times are milliseconds since 1970.
@@ -291,17 +305,22 @@ impl Response {
 }
 
 impl Report {
-    /// Asks a server for a report, with its quota, its sight, the archive and its overload.
+    /// Asks a server for a report, with the parts that have requests of their own.
     pub async fn ask(link: &Link, request: &Request, deadline: Duration) -> Option<Report> {
         let call = async |request: &Request| link.call(CHANNEL, request.to_bytes(), deadline).await;
         let sight = Sight::ask(link, deadline);
-        let (report, quota, sight, archive, overload) = tokio::join!(
+        let (report, quota, sight, archive, overload, storage) = tokio::join!(
             call(request),
             call(&Request::Quota),
             sight,
             call(&Request::Archive),
-            call(&Request::Overload)
+            call(&Request::Overload),
+            call(&Request::Storage)
         );
+        let storage = match storage.ok().and_then(|reply| Response::from_bytes(&reply)) {
+            Some(Response::Storage(storage)) => Some(storage),
+            _ => None,
+        };
         let overload = match overload.ok().and_then(|reply| Response::from_bytes(&reply)) {
             Some(Response::Overload(overload)) => Some(overload),
             _ => None,
@@ -320,6 +339,7 @@ impl Report {
             sight: sight.map(Box::new),
             archive,
             overload,
+            storage,
             ..report
         })
     }

@@ -82,6 +82,28 @@ fn golden_bytes_of_removal() {
 }
 
 #[test]
+fn golden_bytes_of_storage_and_transfers() {
+    assert_eq!(Request::Storage.to_bytes(), [0, 14][..]);
+    let storage = Response::Storage(ctrler::report::Storage {
+        reads: 1,
+        index_reads: 2,
+        read_micros: 3,
+        held_ms: 4,
+        index_bytes: 5,
+        index_limit: 6,
+    });
+    assert_eq!(storage.to_bytes(), [0, 15, 1, 2, 3, 4, 5, 6][..]);
+    assert_eq!(Request::Transfers.to_bytes(), [0, 15][..]);
+    let transfers = Response::Transfers(vec![ctrler::report::Transfer {
+        node: 2,
+        sent: 3,
+        bytes: 4,
+        bytes_per_second: 5,
+    }]);
+    assert_eq!(transfers.to_bytes(), [0, 16, 1, 2, 3, 4, 5][..]);
+}
+
+#[test]
 fn golden_bytes_of_overload() {
     assert_eq!(Request::Overload.to_bytes(), [0, 10][..]);
     let overload = Overload {

@@ -30,6 +30,12 @@ pub struct Arriving {
 }
 
 impl Arriving {
+    /// The mean rate of round 0, if `copied` bytes have arrived in it.
+    pub fn bytes_per_second(&self, copied: u64) -> Option<u64> {
+        let rate = copied.saturating_mul(1000).checked_div(self.elapsed_ms);
+        rate.filter(|_| self.round == 0)
+    }
+
     /// Milliseconds until round 0 ends at its speed so far, if `copied` of `bytes` have arrived.
     pub fn left_ms(&self, copied: u64, bytes: u64) -> Option<u64> {
         let missing = u128::from(bytes.saturating_sub(copied));

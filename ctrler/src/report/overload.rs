@@ -1,16 +1,12 @@
 //! The work that a server has admitted and refused lately, and the memory that it has charged to
 //! clients.
 
+use super::last_minute::LastMinute;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
-use std::time::Duration;
 use world::account::{Account, MEMORY, Use};
 use world::admission::{Gate, Work};
 use world::clock::Instant;
 use world::net::Usage;
-
-/// A command is reported for this long, and at most one period of samples longer.
-const LATELY: Duration = Duration::from_secs(60);
 
 /// The state of a server's admission control and of its account of memory. Kinds of work and uses
 /// of memory go by their names in metrics, so that a later release can add some.
@@ -43,15 +39,17 @@ impl Overload {
     }
 }
 
+const KINDS: usize = Work::ALL.len() + 1;
+
 /// Commands of each kind of work since the start, and then those that have found no memory.
-type Totals = [u64; Work::ALL.len() + 1];
+type Totals = [u64; KINDS];
 
 /// Samples a gate and an account, which keep no history.
 pub(super) struct Meter {
     gate: Gate,
     account: Account,
-    admissions: LastMinute,
-    refusals: LastMinute,
+    admissions: LastMinute<KINDS>,
+    refusals: LastMinute<KINDS>,
     memory_waits_since: Option<Instant>,
 }
 
@@ -60,8 +58,8 @@ impl Meter {
         Meter {
             gate: usage.gate().clone(),
             account: usage.account().clone(),
-            admissions: LastMinute::default(),
-            refusals: LastMinute::default(),
+            admissions: LastMinute::new(),
+            refusals: LastMinute::new(),
             memory_waits_since: None,
         }
     }
@@ -100,46 +98,5 @@ impl Meter {
             Some((work, _)) => self.gate.counts(*work).refused,
             None => self.account.refused(),
         })
-    }
-}
-
-/// The totals of the last minute.
-#[derive(Default)]
-struct LastMinute {
-    /// The newest sample that is older.
-    before: Totals,
-    /// Oldest first.
-    samples: VecDeque<(Instant, Totals)>,
-}
-
-impl LastMinute {
-    fn push(&mut self, totals: Totals, now: Instant) {
-        self.samples.push_back((now, totals));
-        while let Some(&(then, totals)) = self.samples.front()
-            && then + LATELY <= now
-        {
-            self.before = totals;
-            self.samples.pop_front();
-        }
-    }
-
-    fn lately(&self, totals: Totals) -> Totals {
-        std::array::from_fn(|kind| totals[kind] - self.before[kind])
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_refusal_is_reported_at_once_and_for_a_minute() {
-        let (mut refusals, start) = (LastMinute::default(), world::clock::now());
-        let all = |count| [count; Work::ALL.len() + 1];
-        assert_eq!(refusals.lately(all(5)), all(5));
-        for (second, total, lately) in [(0, 5, 5), (58, 7, 7), (60, 7, 2), (118, 7, 0)] {
-            refusals.push(all(total), start + Duration::from_secs(second));
-            assert_eq!(refusals.lately(all(total)), all(lately), "at {second} s");
-        }
     }
 }

@@ -3,6 +3,7 @@
 use super::history::{History, PERIOD};
 use super::overload::Meter;
 use super::round_trips::RoundTrips;
+use super::storage::StorageMeter;
 use super::{Activity, Arriving, Backups, OldLock, Report, Request, Response, Sight, Tls};
 use bytes::Bytes;
 use ctrler_client::leases::Leases;
@@ -24,6 +25,7 @@ pub struct Reporter<M: Machine> {
     exposed: Vec<String>,
     history: Mutex<History>,
     meter: Mutex<Meter>,
+    storage: Mutex<StorageMeter>,
     round_trips: RoundTrips,
     leases: Mutex<Leases>,
 }
@@ -43,6 +45,7 @@ impl<M: Machine> Reporter<M> {
             exposed: exposed.map(|address| address.to_string()).collect(),
             history: Mutex::default(),
             meter: Mutex::new(Meter::new(usage)),
+            storage: Mutex::new(StorageMeter::new()),
             round_trips: RoundTrips::default(),
             leases: Mutex::default(),
         }
@@ -72,6 +75,7 @@ impl<M: Machine> Reporter<M> {
             let totals = Activity::of(self.replica.measures());
             lock(&self.history).push(totals, end);
             lock(&self.meter).sample(end);
+            lock(&self.storage).sample(self.replica.measures(), end);
         }
     }
 
@@ -102,6 +106,10 @@ impl<M: Machine> Reporter<M> {
             Some(Request::Archive) => Response::Archive(None),
             Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica))),
             Some(Request::Overload) => Response::Overload(lock(&self.meter).read(now())),
+            Some(Request::Storage) => {
+                Response::Storage(lock(&self.storage).read(self.replica.measures()))
+            }
+            Some(Request::Transfers) => Response::Transfers(self.replica.transfers()),
             Some(Request::Removal) => Response::Removal(self.replica.successors().is_some()),
             Some(Request::Leases) => Response::Leases(self.leases()),
             Some(Request::IsShort) => Response::IsShort(self.replica.status().disk_short),

@@ -2,6 +2,7 @@
 
 use super::args::Leave;
 use super::groups::{MEMBER_DEADLINE, POLL, complete, leader_status, named};
+use super::progress::Progress;
 use super::table::shards;
 use super::{Failure, Io};
 use ctrler_client::config::{GroupId, Record};
@@ -11,7 +12,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
-use world::clock::Retry;
+use world::clock::{Retry, now};
 
 pub(super) async fn leave(
     client: &Client,
@@ -33,6 +34,29 @@ pub(super) async fn leave(
         true => run.report(&groups, io).await,
         false => run.wait(groups.into_iter().collect(), io).await,
     }
+}
+
+/// What a group that has left still has to do.
+struct Unfinished {
+    why: String,
+    /// The bytes of its shards, if its leader has told them.
+    bytes: Option<u64>,
+}
+
+impl From<String> for Unfinished {
+    fn from(why: String) -> Unfinished {
+        Unfinished { why, bytes: None }
+    }
+}
+
+/// The progress of a group that had `bytes` some time ago, and has `left` now. `None`: it has none.
+fn handed_over(bytes: u64, left: u64, elapsed: Duration) -> Option<Progress> {
+    let done = bytes.checked_sub(left).filter(|done| *done > 0)?;
+    Some(Progress {
+        done,
+        bytes,
+        bytes_per_second: (done as f64 / elapsed.as_secs_f64()) as u64,
+    })
 }
 
 /// One run of the command.
@@ -107,15 +131,21 @@ impl Run<'_> {
     async fn wait(&self, mut waiting: Vec<GroupId>, io: &mut Io<'_>) -> Result<(), Failure> {
         let limit = self.args.wait.map_or(Duration::MAX, Duration::from_secs);
         let retry = Retry::every(POLL).within(limit);
-        let mut said = BTreeMap::new();
+        let (mut said, mut first) = (BTreeMap::new(), BTreeMap::new());
         loop {
             let mut still = Vec::new();
             for group in waiting {
-                let Some(why) = self.unfinished(group, io).await? else {
+                let Some(Unfinished { why, bytes }) = self.unfinished(group, io).await? else {
                     continue;
                 };
+                let progress = bytes.and_then(|left| {
+                    let (began, all) = *first.entry(group).or_insert((now(), left));
+                    handed_over(all, left, began.elapsed())
+                });
                 if said.get(&group) != Some(&why) {
-                    io.note(format_args!("waiting for group {group}: {why}"));
+                    let progress = progress.map(|done| format!("; handed over {done}"));
+                    let progress = progress.unwrap_or_default();
+                    io.note(format_args!("waiting for group {group}: {why}{progress}"));
                     said.insert(group, why);
                 }
                 still.push(group);
@@ -135,11 +165,15 @@ impl Run<'_> {
     }
 
     /// What a group has to do before it may be shut down. `None`: nothing, which is printed.
-    async fn unfinished(&self, group: GroupId, io: &mut Io<'_>) -> Result<Option<String>, Failure> {
+    async fn unfinished(
+        &self,
+        group: GroupId,
+        io: &mut Io<'_>,
+    ) -> Result<Option<Unfinished>, Failure> {
         let record = match self.ctrlers.record(group, self.deadline).await {
             Ok(Some(record)) => record,
             Ok(None) => return Err(never_joined(group)),
-            Err(error) => return Ok(Some(error.to_string())),
+            Err(error) => return Ok(Some(error.to_string().into())),
         };
         let Some(left) = record.left else {
             return Err(Failure::no(format!(
@@ -177,12 +211,13 @@ fn never_joined(group: GroupId) -> Failure {
 }
 
 /// What a group that left in configuration `left` still has to do, according to its leader.
-async fn unfinished_work(record: &Record, left: u64) -> String {
+async fn unfinished_work(record: &Record, left: u64) -> Unfinished {
     let Some(status) = leader_status(&record.group.servers, MEMBER_DEADLINE).await else {
         return format!(
             "no member answers ({}); start a majority of them",
             record.group.servers.join(", ")
-        );
+        )
+        .into();
     };
     let mut parts = Vec::new();
     if status.config < left {
@@ -200,10 +235,12 @@ async fn unfinished_work(record: &Record, left: u64) -> String {
     for (step, list) in by_step {
         parts.push(format!("{} {step}", shards(list)));
     }
-    match parts.is_empty() {
+    let why = match parts.is_empty() {
         true => "the controllers have not recorded yet that it is done".into(),
         false => parts.join("; "),
-    }
+    };
+    let bytes = Some(status.shards.iter().map(|shard| shard.bytes).sum());
+    Unfinished { why, bytes }
 }
 
 /// What a shard in a group that leaves waits for. `None`: the group does not have the shard.

@@ -27,6 +27,7 @@ pub mod login;
 pub mod machine;
 mod members;
 pub mod plan;
+mod progress;
 pub mod query;
 mod reach;
 pub mod recover;

@@ -7,6 +7,7 @@ pub(super) use requests::Joined;
 
 use super::args::{MemberCommand, Wait, With};
 use super::groups::{MEMBER_DEADLINE, POLL};
+use super::progress::Progress;
 use super::table::Table;
 use super::{Failure, Io, exit, unexpected};
 use ctrler_client::config::GroupId;
@@ -17,9 +18,12 @@ use report::Report;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use world::clock::now;
 
 /// A follower that was silent for longer is shown with the time.
 pub(super) const RECENT_MS: u64 = 1000;
+/// The least time between two lines about the progress of a transfer.
+const PROGRESS_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(
     client: &Client,
@@ -140,9 +144,20 @@ impl Group<'_> {
 
     /// Waits until the change that concerns a member has ended, and prints what it waits for.
     async fn wait(&self, node: u64, io: &mut Io<'_>) -> Result<(), Failure> {
-        let (mut said, mut goal) = (String::new(), None);
+        let (mut said, mut goal, mut next_progress) = (String::new(), None, now());
         loop {
-            let step = match self.members().await {
+            let members = self.members().await;
+            if let Ok(members) = &members
+                && let Some(progress) = self.progress(members, node).await
+            {
+                if now() >= next_progress {
+                    io.note(format_args!("node {node} receives the data: {progress}"));
+                    next_progress = now() + PROGRESS_PAUSE;
+                }
+                tokio::time::sleep(POLL).await;
+                continue;
+            }
+            let step = match members {
                 Ok(members) => match step(&members, node) {
                     None => match self.unrecorded(&members).await {
                         None => self.unapplied(&members, node, &mut goal).await,
@@ -162,6 +177,22 @@ impl Group<'_> {
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    /// How far the leader is with sending its state to a learner that is to get a vote.
+    async fn progress(&self, members: &Members, node: u64) -> Option<Progress> {
+        let find = |node| members.members.iter().find(|member| member.node == node);
+        find(node).filter(|member| matches!(member.kind, MemberKind::Learner(Some(_))))?;
+        let leader = find(members.leader.filter(|_| self.group > 0)?)?
+            .address
+            .as_ref()?;
+        let transfers = self.joined().await.ok()?.transfers(leader).await?;
+        let transfer = transfers.iter().find(|transfer| transfer.node == node)?;
+        Some(Progress {
+            done: transfer.sent,
+            bytes: transfer.bytes,
+            bytes_per_second: transfer.bytes_per_second,
+        })
     }
 
     /// Waits until a new member has applied what was committed at the first poll, its `goal`. If

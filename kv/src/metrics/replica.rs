@@ -182,6 +182,7 @@ fn data_files(sheet: &mut Sheet, store: &StoreMeasures) {
             "Memory for the indexes and filters of the data files.",
         )
         .whole(&[("part", "used")], store.index_bytes.get())
+        .whole(&[("part", "wanted")], store.index_total.get())
         .whole(&[("part", "limit")], store.index_limit.get());
     sheet
         .counter(

@@ -127,10 +127,11 @@ function showMoves() {
   ]);
 }
 
-function moveRow({ shard, from, to, phase, copied, bytes: size, round, left_ms: left }) {
+function moveRow({ shard, from, to, phase, copied, bytes: size, round, bytes_per_second: rate, left_ms: left }) {
   const share = { waiting: 0, releasing: 1 }[phase] ?? (size ? Math.min(1, copied / size) : 0);
   const progress = round > 0 ? `copied; catching up, round ${round}`
     : (size === null ? `${bytes(copied)} copied` : `${bytes(copied)} of ${bytes(size)} copied`)
+      + (rate ? `, ${bytes(rate)}/s` : "")
       + (left === null ? "" : `, about ${duration(Math.max(left, 1000))} left`);
   const text = {
     waiting: `waiting, ${bytes(size)} to copy`,

@@ -97,6 +97,7 @@ fn moving(shard: &Move) -> Value {
         "copied": shard.copied,
         "bytes": shard.bytes,
         "round": shard.rounds.map(|rounds| rounds.round),
+        "bytes_per_second": shard.rounds.and_then(|rounds| rounds.bytes_per_second(shard.copied)),
         "left_ms": shard.left_ms(),
     })
 }

@@ -12,6 +12,7 @@ mod reach;
 mod replacing;
 mod security;
 mod sick;
+mod storage;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -88,6 +89,8 @@ pub enum Check {
     Overload,
     /// Members without a Redis port, while others have one
     Redis,
+    /// Servers that need more memory or a faster disk for their data
+    Storage,
 }
 
 /// How urgent a finding is.
@@ -139,6 +142,7 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     findings.extend(zones::check(survey));
     findings.extend(overload::check(survey));
     findings.extend(ports::check(survey));
+    findings.extend(storage::check(survey));
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
 }

@@ -1,6 +1,6 @@
 //! Servers that refuse work, or whose work keeps waiting for memory.
 
-use super::words::subject;
+use super::words::{add_group, subject};
 use super::{Check, Finding};
 use crate::survey::{Group, Server, Survey};
 use crate::table::{count, size};
@@ -12,7 +12,6 @@ use world::admission::Work;
 /// Shorter waits for memory are how a server slows a burst down.
 const LONG_WAIT_MS: u64 = 5_000;
 
-const JOIN: &str = "kvctl join GROUP=HOST:PORT,HOST:PORT,HOST:PORT";
 const MORE_MEMORY: &str = "--memory SIZE";
 
 /// Servers, and what each has of one kind of work or of one use of memory.
@@ -88,11 +87,7 @@ fn refuses(survey: &Survey, name: &str, shares: Shares) -> Finding {
             "Send less at once, and spread keys that share one {tag} over several. Or add a group:"
         }
     };
-    let command = match survey.is_supervised() {
-        true => "holdfast group add",
-        false => JOIN,
-    };
-    let finding = Finding::new(Check::Overload, &problem, (remedy, command));
+    let finding = Finding::new(Check::Overload, &problem, (remedy, add_group(survey)));
     finding.critical_if(true).about(servers)
 }
 

@@ -52,3 +52,11 @@ pub(super) fn quoted(text: &str) -> String {
         false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
+
+/// The command that adds a group to a cluster.
+pub(super) fn add_group(survey: &crate::survey::Survey) -> &'static str {
+    match survey.is_supervised() {
+        true => "holdfast group add",
+        false => "kvctl join GROUP=HOST:PORT,HOST:PORT,HOST:PORT",
+    }
+}

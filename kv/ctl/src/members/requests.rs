@@ -2,6 +2,7 @@
 
 use crate::groups::{MEMBER_DEADLINE, POLL};
 use crate::{Failure, exit};
+use ctrler::report::{self, Transfer};
 use ctrler_client::config::GroupId;
 use ctrler_client::group::{Call, Declined, GroupClient, Lane};
 use kv_client::Client;
@@ -43,6 +44,21 @@ impl Joined {
     pub(super) async fn ask(&self, server: &str, request: &Request) -> Option<Response> {
         let call = call(request, self.deadline);
         decode(&self.groups.ask(self.group, server, &call).await.ok()?)
+    }
+
+    /// The transfers of its state that the member at an address has under way, if it tells.
+    pub(super) async fn transfers(&self, server: &str) -> Option<Vec<Transfer>> {
+        let call = Call {
+            channel: report::CHANNEL,
+            body: report::Request::Transfers.to_bytes(),
+            lane: Lane::Talk,
+            limit: self.deadline.min(MEMBER_DEADLINE),
+        };
+        let reply = self.groups.ask(self.group, server, &call).await.ok()?;
+        match report::Response::from_bytes(&reply)? {
+            report::Response::Transfers(all) => Some(all),
+            _ => None,
+        }
     }
 
     /// Repeats a request until the leader answers it. What the leader refuses is a failure.

@@ -17,6 +17,8 @@ pub(super) struct Copying {
     copied_bytes: u64,
     /// Bytes of keys and values at the old owner, if it answers.
     bytes: Option<u64>,
+    /// The mean rate of the first copy pass.
+    bytes_per_second: Option<u64>,
     /// The time until the first copy pass ends.
     left_ms: Option<u64>,
 }
@@ -36,6 +38,7 @@ impl Picture {
                 round: arriving.round,
                 copied_bytes: new.bytes,
                 bytes,
+                bytes_per_second: arriving.bytes_per_second(new.bytes),
                 left_ms: bytes.and_then(|bytes| arriving.left_ms(new.bytes, bytes)),
             })
         });
@@ -54,6 +57,9 @@ impl std::fmt::Display for Copying {
             write!(f, " of {}", size(bytes))?;
         }
         write!(f, " copied")?;
+        if let Some(rate) = self.bytes_per_second {
+            write!(f, ", {}/s", size(rate))?;
+        }
         match self.left_ms {
             Some(ms) => write!(f, ", about {} left", time(Duration::from_millis(ms))),
             None => Ok(()),
