@@ -99,8 +99,34 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
     fn start(work: Box<dyn FnOnce() -> Done + Send>) -> JoinHandle<Done> {
         tokio::task::spawn_blocking(work)
     }
-    match start(Box::new(move || Box::new(work()))).await {
-        Ok(done) => *done.downcast().expect("the type that `work` returns"),
+    let done = joined(start(Box::new(move || Box::new(work())))).await;
+    *done.downcast().expect("the type that `work` returns")
+}
+
+/// Like [`aside`] for work that mostly waits and allocates little, of which dozens run at a time.
+/// It has a pool of its own. The allocator keeps memory for each thread that has once needed much,
+/// so the other pool has to stay small.
+#[cfg(not(madsim))]
+pub(crate) async fn aside_waiting<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    use tokio::runtime::{Builder, Runtime};
+    // Nothing drives this runtime, and without I/O or timers nothing of it can fail.
+    static POOL: std::sync::LazyLock<Runtime> = std::sync::LazyLock::new(|| {
+        let built = Builder::new_current_thread().thread_name("reader").build();
+        built.expect("a runtime without drivers")
+    });
+    joined(POOL.spawn_blocking(work)).await
+}
+
+#[cfg(madsim)]
+pub(crate) use aside as aside_waiting;
+
+/// The result of blocking work. Its panic goes on here.
+#[cfg(not(madsim))]
+async fn joined<T>(work: JoinHandle<T>) -> T {
+    match work.await {
+        Ok(done) => done,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // Cancelled before it started: the runtime is shutting down and polls nobody again.

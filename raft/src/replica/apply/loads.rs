@@ -69,7 +69,7 @@ impl Loader {
             async move {
                 let _turn = turns.acquire().await;
                 let work = move || loads.into_iter().for_each(|load| load());
-                let ((), took) = disk.timed_job(work).await;
+                let took = disk.read_job(work).await;
                 measures.load_micros.add(took.as_micros() as u64);
             }
         };

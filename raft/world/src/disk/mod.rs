@@ -173,6 +173,19 @@ impl Disk {
         }
     }
 
+    /// Like [`Disk::timed_job`] for short reads, of which many run side by side.
+    pub async fn read_job(&self, work: impl FnOnce() + Send + 'static) -> std::time::Duration {
+        if let Root::Sim(_) = self.0 {
+            return self.timed_job(work).await.1;
+        }
+        let timed = move || {
+            let began = crate::clock::now();
+            work();
+            began.elapsed()
+        };
+        crate::sync::aside_waiting(timed).await
+    }
+
     /// Opens a file. A file that this creates is durable after `sync_dir` of its directory.
     pub fn open(&self, name: &str, how: Open) -> io::Result<File> {
         check_name(name, false)?;
