@@ -17,6 +17,8 @@ use std::borrow::Cow;
 const MAX_PATH: usize = 64 << 10;
 /// Most filters and brackets of filters within each other.
 const MAX_NESTING: usize = 32;
+/// What may stand between the parts of a path.
+const WHITE_SPACE: &[char] = &[' ', '\t', '\n', '\r'];
 
 /// A path.
 #[derive(Debug)]
@@ -83,6 +85,23 @@ impl<'a> Path<'a> {
     /// # Errors
     /// The error names the place at which it is none.
     pub fn parse(text: &'a [u8]) -> Result<Path<'a>, Error> {
+        let path = Path::parse_with(text, WHITE_SPACE)?;
+        match path.is_root() && path.is_legacy && path.text != "." {
+            true => Err("JSONPath syntax error: the path has only white space".into()),
+            false => Ok(path),
+        }
+    }
+
+    /// Parses a path as the log entries of feature level 5 mean it. There a tab or a line break is
+    /// part of a name, and a path of blanks is the root.
+    ///
+    /// # Errors
+    /// Those of [`Path::parse`].
+    pub fn parse_at_level_5(text: &'a [u8]) -> Result<Path<'a>, Error> {
+        Path::parse_with(text, &[' '])
+    }
+
+    fn parse_with(text: &'a [u8], space: &'static [char]) -> Result<Path<'a>, Error> {
         if text.len() > MAX_PATH {
             return Err(format!("a path has at most {MAX_PATH} bytes").into());
         }
@@ -92,7 +111,11 @@ impl<'a> Path<'a> {
             "." => "",
             _ => &text[usize::from(!is_legacy)..],
         };
-        let mut parser = Parser { rest, depth: 0 };
+        let mut parser = Parser {
+            rest,
+            space,
+            depth: 0,
+        };
         let segments = parser.segments(is_legacy);
         match segments.filter(|_| parser.rest.is_empty() && !text.is_empty()) {
             Some(segments) => Ok(Path {
@@ -152,13 +175,15 @@ fn unicode(rest: &str) -> Option<(usize, char)> {
 /// After a failure, `rest` begins where that was.
 struct Parser<'a> {
     rest: &'a str,
+    /// What counts as white space.
+    space: &'static [char],
     depth: usize,
 }
 
 impl<'a> Parser<'a> {
     /// Passes spaces, and then this text if it is there.
     fn take(&mut self, text: &str) -> bool {
-        self.rest = self.rest.trim_start_matches(' ');
+        self.rest = self.rest.trim_start_matches(self.space);
         let behind = self.rest.strip_prefix(text);
         behind.map(|behind| self.rest = behind).is_some()
     }
@@ -184,7 +209,9 @@ impl<'a> Parser<'a> {
             } else if self.take("*") {
                 Selector::All
             } else {
-                let name = self.take_while(|c| !" .[]()*,=!<>&|'\"~?".contains(c))?;
+                let space = self.space;
+                let ends = |c| space.contains(&c) || ".[]()*,=!<>&|'\"~?".contains(c);
+                let name = self.take_while(|c| !ends(c))?;
                 Selector::Names(vec![name.into()])
             };
             all.push(Segment { descends, selector });
@@ -296,5 +323,22 @@ impl<'a> Parser<'a> {
         let word = self.take_while(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))?;
         let value = Value::parse(word.as_bytes()).inspect_err(|_| self.rest = before);
         value.ok().map(Term::Literal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::FREE;
+
+    #[test]
+    fn tabs_and_line_breaks_are_white_space_from_level_6_on() {
+        let root = Value::parse(br#"[{"state":"keep"},{"state":"done"}]"#).unwrap();
+        let text = b"$[?(@.state\n!=\"keep\")]";
+        let count = |path: Result<Path<'_>, _>| path.unwrap().select(&root, FREE).unwrap().len();
+        assert_eq!(count(Path::parse(text)), 1);
+        assert_eq!(count(Path::parse_at_level_5(text)), 2);
+        assert!(Path::parse(b" ").is_err() && Path::parse(b".").is_ok());
+        assert!(Path::parse_at_level_5(b" ").unwrap().is_root());
     }
 }

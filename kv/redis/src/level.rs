@@ -113,6 +113,8 @@ pub const COUNTED_COPIES: u32 = 6;
 pub const DELTAS: u32 = 6;
 /// A poll of a stream can be tried as a read, which has its reply if it finds nothing.
 pub const DRY_RUNS: u32 = 6;
+/// Search indexes can have `GEO` fields, and vectors of 16-bit numbers.
+pub const FURTHER_FIELDS: u32 = 6;
 /// A shared query answers reads of keys in several shards, and returns versions for a snapshot.
 pub const GROUP_READS: u32 = 6;
 /// A shard that follows a Redis refuses other writers, and its TTLs count down while it is paused.
@@ -131,6 +133,8 @@ pub const REFINED_WAITS: u32 = 6;
 pub const REPEATED_DEADLINES: u32 = 6;
 /// The cursors of `HSCAN`, `SSCAN` and `ZSCAN` fit a signed integer of 32 bits.
 pub const SHORT_CURSORS: u32 = 6;
+/// In JSON paths, tabs and line breaks are white space, and white space alone is no path.
+pub const SPACED_PATHS: u32 = 6;
 /// The new owner of a shard has several requests for rows under way.
 pub const STREAMED_MOVES: u32 = 6;
 /// `TOUCH` has a read of its own, which counts as a use of its keys for eviction.

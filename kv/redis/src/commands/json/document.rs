@@ -6,6 +6,7 @@ use crate::collection::Collection;
 use crate::collection::tree::ITEM_WORK;
 use crate::commands::base::arguments::wrong_number;
 use crate::commands::base::context::{CommandResult, Cx, fail};
+use crate::level::SPACED_PATHS;
 use crate::{Kind, Reply};
 use bytes::Bytes;
 use kv_json::{Error, MAX_BYTES, Match, Path, Style, Value};
@@ -72,7 +73,10 @@ impl<'a> Cx<'a> {
 
     pub(super) fn parse_path<'t>(&self, text: &'t [u8]) -> CommandResult<Path<'t>> {
         self.db.spend(PARSE_WORK * text.len() as u64)?;
-        Ok(Path::parse(text)?)
+        Ok(match self.has_level(SPACED_PATHS) {
+            true => Path::parse(text)?,
+            false => Path::parse_at_level_5(text)?,
+        })
     }
 
     /// Refuses more than so many arguments.
