@@ -6,12 +6,23 @@ use std::ops::Range;
 
 const BITS: u32 = 26;
 /// The highest longitude and latitude: the square of the Mercator projection.
-pub(crate) const LIMITS: [f64; 2] = [180.0, 85.051_128_78];
+pub const LIMITS: [f64; 2] = [180.0, 85.051_128_78];
 /// The radius of the earth that Redis uses, metres.
 const EARTH: f64 = 6_372_797.560_856;
 
 /// Longitude and latitude, degrees.
-pub(crate) type Point = [f64; 2];
+pub type Point = [f64; 2];
+
+/// The metres of a unit of length, whose name may be in any case.
+pub fn unit(name: &[u8]) -> Option<f64> {
+    match &name.to_ascii_lowercase()[..] {
+        b"m" => Some(1.0),
+        b"km" => Some(1000.0),
+        b"ft" => Some(0.3048),
+        b"mi" => Some(1609.34),
+        _ => None,
+    }
+}
 
 /// The number of the cell of a coordinate. Outside of its limit it lies outside of the grid.
 fn cell(degrees: f64, limit: f64, bits: u32) -> i64 {
@@ -28,12 +39,13 @@ fn encode(point: Point, limits: Point) -> u64 {
     interleave([0, 1].map(|axis| cell(point[axis], limits[axis], BITS).min((1 << BITS) - 1)))
 }
 
-pub(crate) fn score(point: Point) -> f64 {
+/// The score of a point that is within the [`LIMITS`].
+pub fn score(point: Point) -> f64 {
     encode(point, LIMITS) as f64
 }
 
 /// The middle of the cell of a score.
-pub(crate) fn point(score: f64) -> Point {
+pub fn point(score: f64) -> Point {
     [0, 1].map(|axis| {
         let bits = score as u64 >> (1 - axis);
         let (cell, limit) = (
@@ -56,7 +68,7 @@ pub(crate) fn text(point: Point) -> Vec<u8> {
 }
 
 /// Metres on a great circle.
-pub(crate) fn distance(one: Point, other: Point) -> f64 {
+pub fn distance(one: Point, other: Point) -> f64 {
     let ([east, north], [to_east, to_north]) =
         (one.map(f64::to_radians), other.map(f64::to_radians));
     let (across, along) = (sin((to_east - east) / 2.0), sin((to_north - north) / 2.0));
@@ -73,7 +85,8 @@ pub(crate) fn distance(one: Point, other: Point) -> f64 {
 
 /// What is searched around a point, metres.
 #[derive(Clone, Copy)]
-pub(crate) enum Shape {
+pub enum Shape {
+    /// The radius.
     Circle(f64),
     /// Width and height.
     Box(f64, f64),
@@ -120,7 +133,7 @@ impl Shape {
     }
 
     /// Ranges of scores that have all its points: at most nine cells, that of the centre first.
-    pub(crate) fn cover(self, centre: Point) -> Vec<Range<f64>> {
+    pub fn cover(self, centre: Point) -> Vec<Range<f64>> {
         let [across, along] = match self {
             Shape::Circle(radius) => [radius / EARTH; 2],
             Shape::Box(width, height) => [width, height].map(|side| side / 2.0 / EARTH),

@@ -9,7 +9,7 @@ mod dispatch;
 pub mod double;
 pub mod dump;
 pub mod eviction;
-mod geohash;
+pub mod geohash;
 
 pub mod hyperloglog;
 pub mod keyspace;

@@ -1,27 +1,30 @@
-//! The pipeline of `FT.AGGREGATE`: `LOAD`, `FILTER`, `GROUPBY`, `SORTBY` and `LIMIT`.
+//! The pipeline of `FT.AGGREGATE`: `LOAD`, `APPLY`, `FILTER`, `GROUPBY`, `SORTBY` and `LIMIT`.
 //!
-//! It is executed in two phases. Each leader executes the leading filters on its own matches, and
-//! as much of the next step as it can: a partial aggregation, or a local top-k
+//! It is executed in two phases. Each leader executes the leading steps that work on single rows on
+//! its own matches, and as much of the next step as it can: a partial aggregation, or a local top-k
 //! ([`Pipeline::begin`]). The coordinator merges these partial results, and executes the other
-//! steps ([`Pipeline::finish`]).
-//!
-//! In this file, a *group* is a set of rows that `GROUPBY` combines, and not a Raft group. A *step*
-//! is one stage of the pipeline.
+//! steps ([`Pipeline::finish`]). A *step* is one stage of the pipeline.
 
 use crate::arguments::Arguments;
 use crate::columns::{Column, DEFAULT_PAGE_SIZE, MAX_COLUMNS, Names, Source, bare, limit, paths};
-use crate::document::{Rank, Row, Value};
-use crate::filter::Filter;
-use crate::messages::Hit;
-use crate::{CommandResult, MAX_RESULTS, fail, shown, unsupported};
+use crate::document::{Rank, Row};
+use crate::expression::{Expression, Property};
+use crate::grouping::{Grouping, Groups, Reducer};
+use crate::messages::{Hit, MAX_ANSWER};
+use crate::{CommandResult, MAX_RESULTS, TOO_LARGE_UNIT, fail, shown};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 /// The most steps in a pipeline, and also the most arguments or reducers in one step.
 const MAX_STEPS: usize = 64;
+/// The most bytes of the texts and lists that `APPLY` makes in one phase.
+const MAX_APPLIED: usize = 4 * MAX_ANSWER;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
+    /// The option `ADDSCORES`.
+    pub(crate) adds_scores: bool,
     /// The columns of `LOAD`, until [`Pipeline::resolve`] moves them into the request.
     loaded: Vec<Column>,
     steps: Vec<Step>,
@@ -29,37 +32,20 @@ pub(crate) struct Pipeline {
 
 #[derive(Debug)]
 enum Step {
-    Filter(Filter),
-    /// `GROUPBY`, with the names to group by and the reducers.
-    Group(Vec<Bytes>, Vec<Reducer>),
+    Filter(Expression),
+    /// `APPLY`, with the name of its result.
+    Apply(Expression, Bytes),
+    Group(Grouping),
     Arrange(Arrange),
 }
 
 /// `SORTBY` and `LIMIT`. As in Redis they are one step, in either order, up to the next `GROUPBY`.
 #[derive(Debug)]
 struct Arrange {
-    /// The names to sort by, each with whether its order is descending.
-    by: Vec<(Bytes, bool)>,
+    /// The properties to sort by, each with whether its order is descending.
+    by: Vec<(Property, bool)>,
     offset: usize,
     count: usize,
-}
-
-#[derive(Debug)]
-struct Reducer {
-    function: Function,
-    /// The property that is reduced. It is empty for `COUNT`.
-    input: Bytes,
-    /// The name of the result.
-    name: Bytes,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Function {
-    Count,
-    Sum,
-    Min,
-    Max,
-    Avg,
 }
 
 impl Pipeline {
@@ -67,32 +53,46 @@ impl Pipeline {
     /// does not belong to the pipeline.
     pub(crate) fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match option {
+            "ADDSCORES" => self.adds_scores = true,
             "LOAD" if self.is_grouped() => return fail("LOAD must come before GROUPBY"),
             "LOAD" if args.takes("*") => self.loaded.push(Column {
                 name: Bytes::new(),
                 source: Source::Document,
             }),
             "LOAD" => self.loaded.append(&mut paths(args, option)?),
-            "FILTER" => (self.steps).push(Step::Filter(Filter::parse(args.value(option)?)?)),
+            "FILTER" => (self.steps).push(Step::Filter(Expression::parse(args.value(option)?)?)),
+            "APPLY" => {
+                let text = args.value(option)?;
+                let name = args.takes("AS").then(|| args.value("AS")).transpose()?;
+                let name = name.unwrap_or(text).clone();
+                self.steps.push(Step::Apply(Expression::parse(text)?, name));
+            }
             "GROUPBY" => {
-                let (by, mut reducers) = (names(args, option)?.iter().map(bare), Vec::new());
+                let by = names(args, option)?.iter().map(bare).collect();
+                let mut reducers = Vec::new();
                 while args.takes("REDUCE") {
                     if reducers.len() == MAX_STEPS {
                         return fail(format_args!("GROUPBY has at most {MAX_STEPS} reducers"));
                     }
                     reducers.push(Reducer::parse(args)?);
                 }
-                self.steps.push(Step::Group(by.collect(), reducers));
+                self.steps.push(Step::Group(Grouping { by, reducers }));
             }
             "SORTBY" => {
                 let (mut list, mut by) = (Arguments(names(args, option)?), Vec::new());
                 while let Some(name) = list.0.split_off_first() {
-                    by.push((bare(name), !list.takes("ASC") && list.takes("DESC")));
+                    by.push((
+                        Property::new(bare(name)),
+                        !list.takes("ASC") && list.takes("DESC"),
+                    ));
                 }
                 let most = args.takes("MAX").then(|| args.count("MAX")).transpose()?;
                 let arrange = self.arrange();
                 arrange.by = by;
-                arrange.count = most.map_or(arrange.count, |most| most.min(MAX_RESULTS));
+                // `MAX 0` sets no limit of its own.
+                if let Some(most @ 1..) = most {
+                    arrange.count = most.min(MAX_RESULTS);
+                }
             }
             "LIMIT" => {
                 let (limit, arrange) = (limit(args)?, self.arrange());
@@ -117,10 +117,7 @@ impl Pipeline {
     /// Returns the step that `SORTBY` and `LIMIT` modify, and adds it if there is none since the
     /// last `GROUPBY`.
     fn arrange(&mut self) -> &mut Arrange {
-        let last = self
-            .steps
-            .iter()
-            .rposition(|step| !matches!(step, Step::Filter(_)));
+        let last = self.steps.iter().rposition(|step| !step.is_per_row());
         let last = last.filter(|last| matches!(self.steps[*last], Step::Arrange(_)));
         let at = last.unwrap_or_else(|| {
             let (by, offset, count) = (Vec::new(), 0, DEFAULT_PAGE_SIZE);
@@ -135,118 +132,189 @@ impl Pipeline {
     }
 
     /// Adds the columns that the steps need from each document, and checks the other names that
-    /// they use.
-    pub(crate) fn resolve(&mut self, names: &mut Names<'_>) -> CommandResult<()> {
+    /// they use. With `returns_arrays`, a loaded JSON path is an array of all that it matches.
+    pub(crate) fn resolve(
+        &mut self,
+        names: &mut Names<'_>,
+        returns_arrays: bool,
+    ) -> CommandResult<()> {
+        if self.adds_scores {
+            let (name, source) = ("__score".into(), Source::Score);
+            names.1.insert(0, Column { name, source });
+        }
+        let mut scope = Scope::default();
         for mut column in std::mem::take(&mut self.loaded) {
             names.resolve(&mut column);
+            if returns_arrays && matches!(column.source, Source::Path(_)) {
+                scope.arrays.insert(column.name.clone());
+            }
             names.1.push(column);
         }
-        // After a `GROUPBY`, rows have only its names and the results of its reducers.
-        let mut grouped: Option<Vec<&Bytes>> = None;
-        for step in &self.steps {
-            let used = match step {
-                Step::Filter(filter) => filter.names(),
-                Step::Arrange(arrange) => arrange.by.iter().map(|(name, _)| name).collect(),
-                Step::Group(by, reducers) => {
-                    let inputs = reducers.iter().map(|reducer| &reducer.input);
-                    by.iter()
-                        .chain(inputs.filter(|of| !of.is_empty()))
-                        .collect()
+        for step in &mut self.steps {
+            let read = match step {
+                Step::Filter(expression) | Step::Apply(expression, _) => expression.properties(),
+                Step::Arrange(arrange) => arrange.by.iter_mut().map(|(by, _)| by).collect(),
+                Step::Group(Grouping { by, reducers }) => {
+                    let collected = reducers.iter().filter(|reducer| reducer.collects());
+                    let collected = collected.filter_map(|of| Some(&of.input.as_ref()?.name));
+                    for name in by.iter().chain(collected) {
+                        if !scope.has(name)? {
+                            names.need_whole(name)?;
+                        }
+                    }
+                    let inputs = reducers.iter_mut().map(|reducer| reducer.input.as_mut());
+                    inputs.flatten().collect()
                 }
             };
-            for name in used {
-                match &grouped {
-                    None => names.need(name)?,
-                    Some(known) if known.contains(&name) => {}
-                    Some(_) => return fail(format_args!("No such property `{}`", shown(name))),
+            for property in read {
+                property.is_array = scope.arrays.contains(&property.name);
+                if !scope.has(&property.name)? {
+                    names.need(&property.name)?;
                 }
             }
-            if let Step::Group(by, reducers) = step {
-                grouped = Some(
-                    by.iter()
-                        .chain(reducers.iter().map(|reducer| &reducer.name))
-                        .collect(),
-                );
-            }
+            scope.pass(step);
         }
         Ok(())
     }
 
-    /// Returns the leading filters, and the steps after them.
-    fn split(&self) -> (impl Iterator<Item = &Filter> + Clone, &[Step]) {
-        let filters = self.steps.iter().map_while(|step| match step {
-            Step::Filter(filter) => Some(filter),
-            _ => None,
-        });
-        (filters.clone(), &self.steps[filters.count()..])
+    /// Returns the leading steps that work on single rows, and the steps after them.
+    fn split(&self) -> (&[Step], &[Step]) {
+        let leading = self.steps.iter().take_while(|step| step.is_per_row());
+        self.steps.split_at(leading.count())
     }
 
     /// Executes the first phase on the matches of one leader, and returns its partial result.
-    pub(crate) fn begin<'a>(&self, hits: impl Iterator<Item = &'a Hit>) -> Vec<Hit> {
-        let (filters, rest) = self.split();
-        let hits = hits.filter(|hit| filters.clone().all(|filter| filter.passes(&hit.row)));
-        match rest.first() {
-            Some(Step::Group(by, reducers)) => {
-                // Each group becomes a row of unnamed values: first those of the group, and then
-                // the count and the accumulator of each reducer.
-                let sums = hits.map(|hit| summand(&hit.row, by, reducers));
-                let each = merge(sums, reducers).map(|(group, sums)| {
-                    let sums = sums.into_iter().flatten().map(Value::Number);
-                    let values = group.into_iter().chain(sums);
-                    let row = Row(values.map(|value| (Bytes::new(), value)).collect());
-                    Hit {
-                        row,
-                        ..Hit::default()
-                    }
-                });
-                each.collect()
+    pub(crate) fn begin<'a>(&self, hits: impl Iterator<Item = &'a Hit>) -> CommandResult<Vec<Hit>> {
+        let ((leading, rest), mut room) = (self.split(), MAX_APPLIED);
+        let mut hits = hits.filter_map(|hit| {
+            let row = per_row(leading, Cow::Borrowed(&hit.row), &mut room).transpose()?;
+            Some(row.map(|row| (hit, row)))
+        });
+        let mut kept: Vec<(&Hit, Cow<'_, Row>)> = match rest.first() {
+            Some(Step::Group(grouping)) => {
+                let mut groups = Groups::new(grouping);
+                hits.try_for_each(|hit| groups.add_row(&hit?.1))?;
+                let hit = |row| Hit {
+                    row,
+                    ..Hit::default()
+                };
+                return Ok(groups.into_partial_rows().map(hit).collect());
             }
-            Some(Step::Arrange(arrange)) => {
-                // Only the coordinator can skip the offset, because any leader may have the rows
-                // before it.
-                let mut hits = Vec::from_iter(hits);
-                hits.sort_by_cached_key(|hit| arrange.ranks(&hit.row));
-                (hits
-                    .into_iter()
-                    .take(arrange.offset + arrange.count)
-                    .cloned())
-                .collect()
-            }
-            _ => hits.cloned().collect(),
+            _ => hits.collect::<CommandResult<_>>()?,
+        };
+        // Only the coordinator can skip the offset, because any leader may have the rows before it.
+        if let Some(Step::Arrange(arrange)) = rest.first() {
+            kept.sort_by_cached_key(|(_, row)| arrange.ranks(row));
+            kept.truncate(arrange.offset + arrange.count);
         }
+        let each = kept.into_iter().map(|(hit, row)| Hit {
+            key: hit.key.clone(),
+            row: row.into_owned(),
+            ..*hit
+        });
+        Ok(each.collect())
     }
 
     /// Executes the second phase on the partial results of all leaders. If there is a `GROUPBY`,
     /// `total` becomes the number of groups that the last one has made.
-    pub(crate) fn finish(&self, hits: Vec<Hit>, total: &mut u64) -> Vec<Row> {
+    pub(crate) fn finish(&self, hits: Vec<Hit>, total: &mut u64) -> CommandResult<Vec<Row>> {
         let mut rows = Vec::from_iter(hits.into_iter().map(|hit| hit.row));
+        let mut room = MAX_APPLIED;
         for (number, step) in self.split().1.iter().enumerate() {
             match step {
-                Step::Filter(filter) => rows.retain(|row| filter.passes(row)),
+                Step::Filter(_) | Step::Apply(..) => {
+                    for row in std::mem::take(&mut rows) {
+                        let row = per_row(std::slice::from_ref(step), Cow::Owned(row), &mut room)?;
+                        rows.extend(row.map(Cow::into_owned));
+                    }
+                }
                 Step::Arrange(arrange) => {
                     rows.sort_by_cached_key(|row| arrange.ranks(row));
                     rows = (rows.into_iter().skip(arrange.offset).take(arrange.count)).collect();
                 }
-                Step::Group(by, reducers) => {
-                    // If this is the first step, the leaders have already aggregated their rows.
-                    let sums = rows.iter().map(|row| match number {
-                        0 => decode_summand(row, by.len()),
-                        _ => summand(row, by, reducers),
-                    });
-                    let each = merge(sums, reducers).map(|(group, sums)| {
-                        let results = reducers
-                            .iter()
-                            .zip(sums)
-                            .map(|(reducer, sum)| reducer.result(sum));
-                        Row(by.iter().cloned().zip(group).chain(results).collect())
-                    });
-                    rows = each.collect();
+                Step::Group(grouping) => {
+                    let mut groups = Groups::new(grouping);
+                    for row in rows {
+                        // If this is the first step, the leaders have aggregated their rows.
+                        match number {
+                            0 => groups.add_partial_row(row),
+                            _ => groups.add_row(&row)?,
+                        }
+                    }
+                    rows = groups.into_rows();
                     *total = rows.len() as u64;
                 }
             }
         }
-        rows
+        Ok(rows)
     }
+}
+
+/// What is known about the names in the rows that reach a step.
+#[derive(Default)]
+struct Scope {
+    /// Those that earlier steps have made.
+    made: BTreeSet<Bytes>,
+    /// After a `GROUPBY`, rows have no others.
+    is_closed: bool,
+    /// See [`Property::is_array`].
+    arrays: BTreeSet<Bytes>,
+}
+
+impl Scope {
+    /// Whether an earlier step has made a value. If not, it has to come from the document.
+    fn has(&self, name: &Bytes) -> CommandResult<bool> {
+        match self.made.contains(name) {
+            false if self.is_closed => fail(format_args!("No such property `{}`", shown(name))),
+            is_made => Ok(is_made),
+        }
+    }
+
+    /// Goes on to the rows that leave a step.
+    fn pass(&mut self, step: &Step) {
+        match step {
+            Step::Apply(_, name) => {
+                self.made.insert(name.clone());
+                self.arrays.remove(name);
+            }
+            Step::Group(Grouping { by, reducers }) => {
+                let results = reducers.iter().map(|reducer| &reducer.name);
+                (self.made, self.is_closed) = (by.iter().chain(results).cloned().collect(), true);
+                self.arrays.retain(|name| by.contains(name));
+            }
+            Step::Filter(_) | Step::Arrange(_) => {}
+        }
+    }
+}
+
+impl Step {
+    fn is_per_row(&self) -> bool {
+        matches!(self, Step::Filter(_) | Step::Apply(..))
+    }
+}
+
+/// Executes filters and `APPLY`s on a row. `None`: a filter drops it. What they make is subtracted
+/// from `room`.
+fn per_row<'a>(
+    steps: &[Step],
+    mut row: Cow<'a, Row>,
+    room: &mut usize,
+) -> CommandResult<Option<Cow<'a, Row>>> {
+    for step in steps {
+        match step {
+            Step::Filter(filter) if !filter.passes(&row)? => return Ok(None),
+            Step::Apply(expression, name) => {
+                let (value, mib) = (expression.apply(&row)?, MAX_APPLIED >> 20);
+                let Some(left) = room.checked_sub(value.size()) else {
+                    return fail(format_args!("APPLY makes at most {mib} {TOO_LARGE_UNIT}"));
+                };
+                *room = left;
+                row.to_mut().set(name, value);
+            }
+            _ => {}
+        }
+    }
+    Ok(Some(row))
 }
 
 fn names<'a>(args: &mut Arguments<'a>, option: &str) -> CommandResult<&'a [Bytes]> {
@@ -259,103 +327,7 @@ fn names<'a>(args: &mut Arguments<'a>, option: &str) -> CommandResult<&'a [Bytes
 impl Arrange {
     fn ranks(&self, row: &Row) -> Vec<Rank> {
         let each = self.by.iter();
-        each.map(|(by, down)| Rank::of(row.get(by), *down))
+        each.map(|(by, down)| Rank::of(by.of(row).as_ref(), *down))
             .collect()
-    }
-}
-
-/// A partial aggregate: the values that identify a group, and for each reducer the number of its
-/// inputs and its accumulator (a sum, minimum or maximum).
-type Summand = (Vec<Value>, Vec<[f64; 2]>);
-
-/// Returns the partial aggregate of a single row.
-fn summand(row: &Row, by: &[Bytes], reducers: &[Reducer]) -> Summand {
-    let group = by.iter().map(|name| row.get(name).cloned());
-    let sums = reducers.iter().map(|reducer| {
-        match (
-            reducer.function,
-            row.get(&reducer.input).and_then(Value::number),
-        ) {
-            (Function::Count, _) => [1.0, 0.0],
-            (_, Some(number)) => [1.0, number],
-            (_, None) => [0.0, 0.0],
-        }
-    });
-    let group = group.map(|value| value.unwrap_or(Value::Null));
-    (group.collect(), sums.collect())
-}
-
-/// Decodes a partial aggregate from a row that [`Pipeline::begin`] has made. The first `values` of
-/// the row identify the group.
-fn decode_summand(row: &Row, values: usize) -> Summand {
-    let cells = row.0.iter().map(|(_, value)| value);
-    let sums = Vec::from_iter(cells.clone().skip(values).filter_map(Value::number));
-    (
-        cells.take(values).cloned().collect(),
-        sums.as_chunks().0.to_vec(),
-    )
-}
-
-/// Combines the partial aggregates of each group, and returns them in the order of the groups.
-fn merge(
-    partials: impl Iterator<Item = Summand>,
-    reducers: &[Reducer],
-) -> impl Iterator<Item = Summand> {
-    let mut groups = BTreeMap::new();
-    for (group, summands) in partials {
-        let sums = groups
-            .entry(group)
-            .or_insert(vec![[0.0; 2]; reducers.len()]);
-        for ((reducer, [count, sum]), [more, other]) in reducers.iter().zip(sums).zip(summands) {
-            *sum = match reducer.function {
-                _ if more == 0.0 => *sum,
-                _ if *count == 0.0 => other,
-                Function::Min => other.min(*sum),
-                Function::Max => other.max(*sum),
-                Function::Count | Function::Sum | Function::Avg => *sum + other,
-            };
-            *count += more;
-        }
-    }
-    groups.into_iter()
-}
-
-impl Reducer {
-    fn parse(args: &mut Arguments<'_>) -> CommandResult<Reducer> {
-        let word = args.keyword().unwrap_or_default();
-        let function = match &word[..] {
-            "COUNT" => Function::Count,
-            "SUM" => Function::Sum,
-            "MIN" => Function::Min,
-            "MAX" => Function::Max,
-            "AVG" => Function::Avg,
-            _ => return unsupported(format_args!("the reducer `{word}`")),
-        };
-        let of = match (args.list(&word)?, function == Function::Count) {
-            ([], true) => Bytes::new(),
-            ([of], false) => bare(of),
-            _ => return fail(format_args!("{word} has a wrong number of arguments")),
-        };
-        let name = match args.takes("AS") {
-            true => args.value("AS")?.clone(),
-            false => {
-                let made = [b"__generated_alias", word.as_bytes(), &of].concat();
-                made.to_ascii_lowercase().into()
-            }
-        };
-        Ok(Reducer {
-            function,
-            input: of,
-            name,
-        })
-    }
-
-    fn result(&self, [count, sum]: [f64; 2]) -> (Bytes, Value) {
-        let number = match self.function {
-            Function::Count => count,
-            Function::Avg => sum / count.max(1.0),
-            Function::Sum | Function::Min | Function::Max => sum,
-        };
-        (self.name.clone(), Value::Number(number))
     }
 }

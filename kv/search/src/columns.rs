@@ -2,9 +2,10 @@
 //! parsers of both search commands use this for `RETURN`, `LOAD`, `SORTBY` and `LIMIT`.
 
 use crate::arguments::Arguments;
-use crate::definition::{Definition, Type};
+use crate::definition::{Definition, Flag, Type};
 use crate::{CommandResult, MAX_RESULTS, fail, shown};
 use bytes::Bytes;
+use kv_redis::Kind;
 
 /// The number of results in a reply if `LIMIT` does not give it.
 pub(crate) const DEFAULT_PAGE_SIZE: usize = 10;
@@ -21,12 +22,16 @@ pub(crate) struct Column {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Source {
     Key,
+    /// The score of the match, which `ADDSCORES` asks for.
+    Score,
     /// The document's distance from the query's vector (its *probe*) with this number.
     Distance(usize),
     /// The first value of the indexed field with this number, in the form by which it is sorted.
     Field(usize),
     /// A hash field or a JSON path, which is read from the document itself.
     Path(Bytes),
+    /// The first value that a JSON path matches, in every dialect. An array stays whole.
+    First(Bytes),
     /// The whole document, under the names of its own fields.
     Document,
 }
@@ -86,6 +91,21 @@ impl Names<'_> {
         } else if path == "__key" {
             column.source = Source::Key;
         }
+    }
+
+    /// Like [`Names::need`] for a value that groups are made by. The entry has only the first
+    /// element of a JSON array, so that is read from the document, unless the field is `SORTABLE`.
+    pub(crate) fn need_whole(&mut self, name: &Bytes) -> CommandResult<()> {
+        self.need(name)?;
+        if let Some(column) = self.1.iter_mut().find(|column| column.name == name)
+            && let Source::Field(number) = column.source
+            && let field = &self.0.fields[number]
+            && self.0.kind == Kind::Json
+            && !field.has(Flag::Sortable)
+        {
+            column.source = Source::First(field.path.clone());
+        }
+        Ok(())
     }
 
     /// Makes sure that each match gets a value of this name, by adding a column if necessary.

@@ -10,7 +10,7 @@ use crate::vector::Space;
 use crate::{CommandResult, MAX_DEFINITION, MAX_FIELDS, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_json::Path;
-use kv_redis::{Kind, database};
+use kv_redis::{Kind, database, level};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use world::codec::{decode, encode};
@@ -58,6 +58,8 @@ pub(crate) enum Type {
     /// Full text, with the weight of the field in scores.
     Text(f64),
     Vector(Space),
+    /// Points on the earth. Level 6.
+    Geo,
 }
 
 /// An option of a field that has no argument.
@@ -176,6 +178,19 @@ impl Definition {
         decode(bytes).filter(is_sound)
     }
 
+    /// The lowest feature level at which all members can read the definition.
+    pub fn level(&self) -> u32 {
+        let is_later = |field: &Field| match &field.field_type {
+            Type::Geo => true,
+            Type::Vector(space) => space.element.bytes() == 2,
+            Type::Tag(_) | Type::Numeric | Type::Text(_) => false,
+        };
+        match self.fields.iter().any(is_later) {
+            true => level::FURTHER_FIELDS,
+            false => level::SEARCH_INDEXES,
+        }
+    }
+
     /// Computes the id of an encoded definition.
     pub fn id(encoded: &[u8]) -> IndexId {
         xxh3_64(encoded)
@@ -214,7 +229,9 @@ impl Field {
             true => args.value("AS")?.clone(),
             false => path.clone(),
         };
-        if kind == Kind::Json && Path::parse(&path).is_err() {
+        // Without a dot, `$name` would be a member whose name begins with `$`.
+        let is_path = |path: Path<'_>| !(path.is_legacy() && path.text().starts_with('$'));
+        if kind == Kind::Json && !Path::parse(&path).is_ok_and(is_path) {
             return fail(format_args!("Invalid JSONPath '{}'", shown(&path)));
         }
         let holds = match args.keyword().as_deref() {
@@ -222,9 +239,8 @@ impl Field {
             Some("NUMERIC") => Type::Numeric,
             Some("TEXT") => Type::Text(1.0),
             Some("VECTOR") => Type::Vector(Space::parse(args)?),
-            Some(other @ ("GEO" | "GEOSHAPE")) => {
-                return unsupported(format_args!("the field type {other}"));
-            }
+            Some("GEO") => Type::Geo,
+            Some("GEOSHAPE") => return unsupported("the field type GEOSHAPE"),
             _ => {
                 let name = shown(&name);
                 return fail(format_args!("Invalid field type for field `{name}`"));

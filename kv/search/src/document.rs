@@ -37,6 +37,8 @@ pub enum Value {
     Number(f64),
     /// Any other value, including a printed JSON array or object.
     Text(Bytes),
+    /// What `TOLIST` or `split` has made. Its items are no lists.
+    List(Vec<Value>),
 }
 
 /// The values of one result, each after its name.
@@ -141,7 +143,7 @@ impl Value {
 
     pub(crate) fn number(&self) -> Option<f64> {
         match self {
-            Value::Null => None,
+            Value::Null | Value::List(_) => None,
             Value::Number(number) => Some(*number),
             Value::Text(text) => double::parse(text),
         }
@@ -154,6 +156,24 @@ impl Value {
             Value::Null => Reply::Null,
             Value::Number(number) => Reply::bulk(print(number)),
             Value::Text(text) => Reply::Bulk(text),
+            Value::List(items) => Reply::Array(items.into_iter().map(Value::reply).collect()),
+        }
+    }
+
+    /// The items of a list, or else the value itself.
+    pub(crate) fn into_items(self) -> Vec<Value> {
+        match self {
+            Value::List(items) => items,
+            other => vec![other],
+        }
+    }
+
+    /// The bytes that the value has in memory besides its own.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Value::Null | Value::Number(_) => 0,
+            Value::Text(text) => text.len(),
+            Value::List(items) => (items.iter().map(|item| size_of::<Value>() + item.size())).sum(),
         }
     }
 }
@@ -185,17 +205,19 @@ pub(crate) fn print(number: f64) -> String {
     }
 }
 
-/// `Null` comes before numbers, and numbers come before text.
+/// `Null` comes before numbers, numbers before text, and text before lists.
 impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
         let class = |value: &Value| match value {
             Value::Null => 0,
             Value::Number(_) => 1,
             Value::Text(_) => 2,
+            Value::List(_) => 3,
         };
         match (self, other) {
             (Value::Number(left), Value::Number(other)) => ordered(*left).cmp(&ordered(*other)),
             (Value::Text(left), Value::Text(other)) => left.cmp(other),
+            (Value::List(left), Value::List(other)) => left.cmp(other),
             _ => class(self).cmp(&class(other)),
         }
     }
@@ -238,12 +260,17 @@ impl Row {
         }
     }
 
+    /// Replaces the value of this name, or appends it.
+    pub(crate) fn set(&mut self, name: &Bytes, value: Value) {
+        match self.0.iter_mut().find(|(stored, _)| stored == name) {
+            Some((_, stored)) => *stored = value,
+            None => self.0.push((name.clone(), value)),
+        }
+    }
+
     /// The approximate bytes of the row in memory.
     pub fn size(&self) -> usize {
-        let each = self.0.iter().map(|(name, value)| match value {
-            Value::Text(text) => name.len() + text.len(),
-            _ => name.len(),
-        });
+        let each = (self.0.iter()).map(|(name, value)| name.len() + value.size());
         each.sum::<usize>() + self.0.len() * size_of::<(Bytes, Value)>()
     }
 

@@ -20,7 +20,7 @@
 use crate::definition::{Definition, Field, Flag, Type};
 use crate::document::{Document, PathValue, Value, ordered};
 use crate::posting::{self, TEXT};
-use crate::{MAX_ENTRY, shown, text};
+use crate::{MAX_ENTRY, geo, shown, text};
 use bytes::Bytes;
 use kv_json::Value as Json;
 use kv_redis::double;
@@ -242,6 +242,10 @@ impl Definition {
                 draft.add_number(double::parse(text).ok_or_else(wrong)?);
                 return Ok(draft);
             }
+            (PathValue::Field(text), Type::Geo) => {
+                draft.add_point(text)?;
+                return Ok(draft);
+            }
             (PathValue::Field(text), _) => {
                 draft.add_text(self, field, text);
                 return Ok(draft);
@@ -264,6 +268,7 @@ impl Definition {
                 (Json::String(text), Type::Tag(_) | Type::Text(_)) => {
                     draft.add_text(self, field, text.as_bytes());
                 }
+                (Json::String(text), Type::Geo) => draft.add_point(text.as_bytes())?,
                 (Json::Bool(truth), Type::Tag(_)) => {
                     // A boolean is indexed as the tag `true` or `false`, but its value is 1 or 0
                     // unless the field is sortable.
@@ -279,9 +284,9 @@ impl Definition {
                         let Json::Number(number) = number else {
                             return Err("a vector has something other than numbers".into());
                         };
-                        space.push(&mut vector, number.to_f64());
+                        vector.push(number.to_f64());
                     }
-                    draft.rest.append(&mut space.prepare(&vector)?);
+                    draft.rest.append(&mut space.prepare_numbers(vector)?);
                 }
                 _ => return Err(format!("it cannot hold a JSON {}", value.type_name())),
             }
@@ -307,11 +312,22 @@ impl Draft {
         self.add(ordered(number).to_be_bytes().into(), 1);
     }
 
-    fn add_text(&mut self, definition: &Definition, field: &Field, text: &[u8]) {
+    /// Keeps a text as the field's value, if it is the first.
+    fn keep_text(&mut self, text: &[u8]) {
         if self.value.is_empty() {
             let start = &text[..text.len().min(VALUE_BYTES)];
             self.value = [&[2 + u8::from(start.len() < text.len())], start].concat();
         }
+    }
+
+    fn add_point(&mut self, text: &[u8]) -> Result<(), String> {
+        self.add(geo::term(geo::parse(text)?).into(), 1);
+        self.keep_text(text);
+        Ok(())
+    }
+
+    fn add_text(&mut self, definition: &Definition, field: &Field, text: &[u8]) {
+        self.keep_text(text);
         let with_empty = field.has(Flag::IndexEmpty);
         if let Type::Tag(separator) = field.field_type {
             for tag in text::tags(text, separator).filter(|tag| with_empty || !tag.is_empty()) {

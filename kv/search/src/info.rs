@@ -74,7 +74,7 @@ impl Field {
             ("type", word(self.field_type.name())),
         ];
         match &self.field_type {
-            Type::Numeric => {}
+            Type::Numeric | Type::Geo => {}
             Type::Text(weight) => properties.push(("WEIGHT", fraction(*weight))),
             Type::Tag(byte) => properties.push(("SEPARATOR", Reply::bulk(byte.as_slice()))),
             Type::Vector(space) => {
@@ -85,14 +85,7 @@ impl Field {
                 };
                 properties.extend([
                     ("algorithm", word(space.graph.map_or("FLAT", |_| "HNSW"))),
-                    (
-                        "data_type",
-                        word(if space.is_double {
-                            "FLOAT64"
-                        } else {
-                            "FLOAT32"
-                        }),
-                    ),
+                    ("data_type", word(space.element.name())),
                     ("dim", Reply::count(space.dimensions)),
                     ("distance_metric", word(metric)),
                 ]);

@@ -70,11 +70,16 @@ impl Request {
             },
             None => None,
         };
+        let score = match self.scored_words() {
+            [] => self.definition.score,
+            _ => judge.score(&self.query.filter, counts) * self.definition.score,
+        };
         let (document, mut row) = (document.map(Document::open), Row::default());
         // A search that only counts its matches needs no values.
         for column in self.columns.iter().filter(|_| self.hits_per_group() > 0) {
             let value = match (&column.source, &document) {
                 (Source::Key, _) => Some(Value::Text(Bytes::copy_from_slice(key))),
+                (Source::Score, _) => Some(Value::Number(score)),
                 (Source::Distance(probe), _) => {
                     let is_ranked = probe + 1 == self.query.probes.len();
                     let known = rank.filter(|_| is_ranked);
@@ -92,14 +97,10 @@ impl Request {
             };
             row.add(&column.name, value);
         }
-        let score = match self.scored_words() {
-            [] => 1.0,
-            _ => judge.score(&self.query.filter, counts),
-        };
         Ok(Verdict::Hit(Hit {
             key: Bytes::copy_from_slice(key),
             version: if self.loads_documents() { version } else { 0 },
-            score: score * self.definition.score,
+            score,
             distance: rank,
             row,
         }))
@@ -127,7 +128,8 @@ impl Request {
                 }
                 row.add(&column.name, value);
             }
-            Source::Key | Source::Distance(_) | Source::Field(_) => {}
+            Source::First(path) => row.add(&column.name, document.value(path, false)?),
+            Source::Key | Source::Score | Source::Distance(_) | Source::Field(_) => {}
         }
         match row.size() <= MAX_ROW {
             true => Ok(()),
@@ -196,16 +198,17 @@ impl<'a> Judge<'a> {
             Node::Phrase(fields, words, _) => {
                 (self.texts(fields)).any(|(section, ..)| section.has_phrase(words))
             }
-            Node::Affix(fields, affix) => self.texts(fields).any(|(section, ..)| {
-                (section.terms()).any(|(word, _)| is_word(word) && affix.matches(word))
+            Node::Like(fields, pattern) => self.texts(fields).any(|(section, ..)| {
+                (section.terms()).any(|(word, _)| is_word(word) && pattern.matches(word))
             }),
-            Node::Tags(field, exact, affixes) => terms(field).any(|(tag, _)| {
+            Node::Tags(field, exact, patterns) => terms(field).any(|(tag, _)| {
                 exact.binary_search_by(|wanted| wanted[..].cmp(tag)).is_ok()
-                    || affixes.iter().any(|affix| affix.matches(tag))
+                    || patterns.iter().any(|pattern| pattern.matches(tag))
             }),
             Node::Range(field, range) => terms(field).any(|(term, _)| {
                 (term.try_into()).is_ok_and(|number| range.contains(&u64::from_be_bytes(number)))
             }),
+            Node::Near(field, circle) => terms(field).any(|(term, _)| circle.contains(term)),
             Node::Missing(field) => self.entry.field(*field).is_none(),
             Node::Within(probe, radius) => self
                 .distance(*probe)
@@ -278,11 +281,12 @@ impl<'a> Judge<'a> {
             Node::Phrase(fields, words, first) => {
                 (0..words.len()).map(|n| of_word(fields, first + n)).sum()
             }
-            // The words that an affix matches have not been counted. They are scored as one common
+            // The words that a pattern matches have not been counted. They are scored as one common
             // word, which half of all documents contain.
-            Node::Affix(fields, affix) => {
+            Node::Like(fields, pattern) => {
                 let each = self.texts(fields).flat_map(|(section, weight, _)| {
-                    let matched = (section.terms()).filter(|(w, _)| is_word(w) && affix.matches(w));
+                    let matched =
+                        (section.terms()).filter(|(w, _)| is_word(w) && pattern.matches(w));
                     matched.map(move |(_, count)| weight * count as f64)
                 });
                 self.bm25(each.sum(), counts.documents / 2, counts)

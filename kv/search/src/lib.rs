@@ -54,7 +54,9 @@ mod columns;
 mod definition;
 mod document;
 mod entry;
-mod filter;
+mod expression;
+mod geo;
+mod grouping;
 mod info;
 mod judge;
 mod matches;
@@ -99,7 +101,7 @@ pub const MAX_ENTRY: usize = 8 << 20;
 pub const MAX_REQUEST: usize = 2 << 20;
 /// The most words, tags and ranges in a query.
 pub const MAX_TERMS: usize = 16 << 10;
-/// How deeply the brackets and operators of a query or a `FILTER` may be nested.
+/// How deeply the brackets and operators of a query or an expression may be nested.
 pub const MAX_DEPTH: usize = 128;
 /// The most results up to the end of the page that `LIMIT` selects (offset plus count), and the
 /// most nearest neighbours.

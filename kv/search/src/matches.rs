@@ -8,6 +8,7 @@
 //! The *page* is the part of the sorted results that `LIMIT` selects. A *deadline* is the time at
 //! which a key expires.
 
+use crate::CommandResult;
 use crate::document::{Rank, Value};
 use crate::messages::{Hit, Summary};
 use crate::request::{Output, Request};
@@ -185,14 +186,19 @@ impl Matches {
     }
 
     /// Returns what the group reports to the coordinator.
-    pub fn summary(&self) -> Summary {
+    ///
+    /// # Errors
+    /// Fails if an expression of the pipeline does, on some match.
+    pub fn summary(&self) -> CommandResult<Summary> {
         let best = self.best.values().take(self.request.hits_per_group());
         let hits: Vec<Hit> = match &self.request.output {
-            Output::Rows(pipeline) if self.request.query.nearest.is_none() => pipeline.begin(best),
+            Output::Rows(pipeline) if self.request.query.nearest.is_none() => {
+                pipeline.begin(best)?
+            }
             _ => best.cloned().collect(),
         };
         let total = self.key_hashes.len() as u64;
-        Summary { total, hits }
+        Ok(Summary { total, hits })
     }
 
     /// The approximate bytes of the matches in memory.

@@ -9,9 +9,10 @@
 //! slot is *wide*. It has one posting for the whole slot, and is a candidate of every search there.
 
 use crate::posting::{Range, TEXT};
-use crate::query::{Affix, Node, Query};
+use crate::query::{Node, Query};
 use crate::request::Request;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 /// The limits up to which the postings of each alternative are counted. They are tried in turn
 /// until some alternative stays below one, so a rare term is found without counting the common
@@ -41,11 +42,11 @@ impl Request {
 }
 
 fn plan(node: &Node, query: &Query) -> Option<Plan> {
-    // The postings that may match a term with a wildcard. With a leading one (`open[0]`), that is
-    // the whole slot.
-    let like = |slot, affix: &Affix| {
-        let prefix = if affix.open[0] { &[] } else { &affix.text[..] };
-        Plan::Range(Range::with_prefix(slot, prefix))
+    let like = |slot, prefix: &[u8]| Plan::Range(Range::with_prefix(slot, prefix));
+    // The bounds are integers that sort like the terms.
+    let between = |field: usize, range: &RangeInclusive<u64>| {
+        let [first, last] = [range.start(), range.end()].map(|number| number.to_be_bytes());
+        Plan::Range(Range::between(field as u16, &first, &last))
     };
     let word = |word: &[u8]| Plan::Range(Range::of_word(word));
     Some(match node {
@@ -66,30 +67,23 @@ fn plan(node: &Node, query: &Query) -> Option<Plan> {
         }
         // A match has every word of the phrase, and the parser makes no phrase without words.
         Node::Phrase(_, words, _) => Plan::Choice(words.iter().map(|text| word(text)).collect()),
-        // A leading wildcard would need all postings of all text, which are many more than the
-        // entries.
-        Node::Affix(
-            _,
-            Affix {
-                open: [true, _], ..
-            },
-        ) => return None,
-        Node::Affix(_, affix) => like(TEXT, affix),
-        Node::Tags(field, exact, affixes) => {
+        // A pattern without a prefix would need all postings of all text, which are many more than
+        // the entries.
+        Node::Like(_, pattern) => like(TEXT, &Some(pattern.prefix()).filter(|p| !p.is_empty())?),
+        Node::Tags(field, exact, patterns) => {
             let slot = *field as u16;
             let exact = exact
                 .iter()
                 .map(|tag| Plan::Range(Range::between(slot, tag, tag)));
             Plan::Union(
                 exact
-                    .chain(affixes.iter().map(|affix| like(slot, affix)))
+                    .chain(patterns.iter().map(|one| like(slot, &one.prefix())))
                     .collect(),
             )
         }
-        Node::Range(field, range) => {
-            // The bounds are already integers that sort like the numbers, as the terms are.
-            let [first, last] = [range.start(), range.end()].map(|number| number.to_be_bytes());
-            Plan::Range(Range::between(*field as u16, &first, &last))
+        Node::Range(field, range) => between(*field, range),
+        Node::Near(field, circle) => {
+            Plan::Union(circle.cover().map(|cell| between(*field, &cell)).collect())
         }
     })
 }

@@ -5,6 +5,7 @@
 //! computed for it: for `FT.SEARCH`, the named vector distances and the value of `SORTBY`. Its
 //! *loaded* document has the other values that the reply shows.
 
+use crate::CommandResult;
 use crate::columns::Source;
 use crate::document::{Row, Value, print};
 use crate::messages::Hit;
@@ -25,11 +26,11 @@ pub(crate) fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Reply)>) -> Repl
 impl ScatterGather {
     /// Builds the client's reply. Call it after [`ScatterGather::add_pass`] has returned `true`.
     pub fn reply(self, protocol: Protocol) -> Reply {
-        reply(&self.request.clone(), self, protocol)
+        reply(&self.request.clone(), self, protocol).unwrap_or_else(|error| error)
     }
 }
 
-fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Reply {
+fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> CommandResult<Reply> {
     let (mut total, mut results) = (search.total, Vec::new());
     match &request.output {
         // `FT.SEARCH`. The hits are sorted already, and cut to the *page* that `LIMIT` selects.
@@ -48,27 +49,27 @@ fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Re
                 results.push(parts);
             }
         }
-        // `FT.AGGREGATE`. `begin` is the leaders' part of its pipeline: the leading filters, and a
+        // `FT.AGGREGATE`. `begin` is the leaders' part of its pipeline: the leading steps on single rows, and a
         // partial grouping or sorting. `finish` is the rest.
         Output::Rows(pipeline) => {
             // The nearest neighbours are known only after the merge, so the leaders could not begin
             // the pipeline on them.
             let hits = match request.query.nearest {
-                Some(_) => pipeline.begin(search.hits.iter()),
+                Some(_) => pipeline.begin(search.hits.iter())?,
                 None => search.hits,
             };
             // After a `GROUPBY`, `total` becomes the number of rows that it has made.
-            let rows = pipeline.finish(hits, &mut total).into_iter();
+            let rows = pipeline.finish(hits, &mut total)?.into_iter();
             results.extend(rows.map(|row| vec![("extra_attributes", row.reply())]));
         }
     }
     let (total, none) = (Reply::Integer(total as i64), || Reply::Array(Vec::new()));
     if protocol == Protocol::V2 {
         let parts = results.into_iter().flatten().map(|(_, part)| part);
-        return Reply::Array([total].into_iter().chain(parts).collect());
+        return Ok(Reply::Array([total].into_iter().chain(parts).collect()));
     }
     let result = |parts: Vec<_>| map(parts.into_iter().chain([("values", none())]));
-    map([
+    Ok(map([
         ("attributes", none()),
         ("format", word("STRING")),
         (
@@ -77,7 +78,7 @@ fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Re
         ),
         ("total_results", total),
         ("warning", none()),
-    ])
+    ]))
 }
 
 /// Returns the values that a result shows, from the columns of its hit and its `loaded` document.

@@ -9,7 +9,7 @@ use crate::columns::{Column, DEFAULT_PAGE_SIZE, Names, Source, bare, limit, path
 use crate::definition::Definition;
 use crate::document::WantedFields;
 use crate::messages::Command;
-use crate::query::{self, Query};
+use crate::query::{self, Condition, Query, QueryOptions};
 use crate::{CommandResult, MAX_REQUEST, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_redis::Kind;
@@ -19,8 +19,8 @@ use std::time::Duration;
 
 /// Options that Redis has and Holdfast does not. Their error says so, instead of calling them
 /// unknown.
-const UNSUPPORTED_OPTIONS: &str = "ADDSCORES APPLY EXPANDER EXPLAINSCORE FILTER GEOFILTER HIGHLIGHT INFIELDS \
-    INKEYS INORDER NOSTOPWORDS PAYLOAD SLOP SUMMARIZE WITHCURSOR WITHPAYLOADS WITHSCHEMA WITHSORTKEYS";
+const UNSUPPORTED_OPTIONS: &str = "EXPANDER EXPLAINSCORE HIGHLIGHT INFIELDS INKEYS INORDER \
+    NOSTOPWORDS PAYLOAD SLOP SUMMARIZE WITHCURSOR WITHPAYLOADS WITHSCHEMA WITHSORTKEYS";
 
 /// A parsed `FT.SEARCH` or `FT.AGGREGATE`.
 #[derive(Debug)]
@@ -65,6 +65,7 @@ struct CommonOptions {
     is_verbatim: bool,
     timeout: Option<Duration>,
     scorer: Option<Bytes>,
+    conditions: Vec<Condition>,
 }
 
 impl CommonOptions {
@@ -91,6 +92,15 @@ impl CommonOptions {
             }
             "LANGUAGE" => text::check_language(args.value(option)?)?,
             "SCORER" => self.scorer = Some(args.value(option)?.clone()),
+            // `FT.AGGREGATE` has taken its own `FILTER` by now.
+            "FILTER" | "GEOFILTER" => {
+                let (field, mut range) = (args.value(option)?.clone(), Vec::new());
+                for _ in 0..if option == "FILTER" { 2 } else { 4 } {
+                    range.extend(args.value(option)?.iter().chain(b" "));
+                }
+                range.push(b']');
+                self.conditions.push(Condition { field, range });
+            }
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
             _ if UNSUPPORTED_OPTIONS
                 .split(' ')
@@ -166,8 +176,14 @@ impl Request {
         }
         // The query comes first, but what it means depends on the options after it.
         let dialect = common.dialect.unwrap_or(1);
-        let is_verbatim = common.is_verbatim;
-        let query = query::parse(text, &definition, &common.parameters, dialect, is_verbatim)?;
+        let options = QueryOptions {
+            definition: &definition,
+            parameters: &common.parameters,
+            dialect,
+            is_verbatim: common.is_verbatim,
+        };
+        let query = query::parse(text, &common.conditions, options)?;
+        let returns_arrays = dialect >= 3 && definition.kind == Kind::Json;
         // The distances from the query's vectors (its probes) become columns first, because other
         // options may refer to them by name.
         let mut columns = Vec::new();
@@ -183,10 +199,10 @@ impl Request {
                     .try_for_each(|(name, _)| names.need(name))?;
                 (page.shown.iter_mut().flatten()).for_each(|column| names.resolve(column));
             }
-            Output::Rows(pipeline) => pipeline.resolve(&mut names)?,
+            Output::Rows(pipeline) => pipeline.resolve(&mut names, returns_arrays)?,
         }
         let request = Request {
-            returns_arrays: dialect >= 3 && definition.kind == Kind::Json,
+            returns_arrays,
             timeout: common.timeout,
             definition,
             query,
@@ -205,8 +221,10 @@ impl Request {
 
     /// Whether the reply shows scores, or is sorted by them.
     fn uses_scores(&self) -> bool {
-        matches!(&self.output, Output::Page(page)
-            if page.count > 0 && (page.has_scores || self.is_by_score()))
+        match &self.output {
+            Output::Page(page) => page.count > 0 && (page.has_scores || self.is_by_score()),
+            Output::Rows(pipeline) => pipeline.adds_scores,
+        }
     }
 
     /// The words whose [`Counts`](crate::messages::Counts) the search needs. There are none if it
@@ -263,7 +281,7 @@ impl Request {
             Output::Rows(_) => &self.columns,
         };
         let paths = named.iter().map(|column| match &column.source {
-            Source::Path(path) => Some(Some(path.clone())),
+            Source::Path(path) | Source::First(path) => Some(Some(path.clone())),
             Source::Document => None,
             _ => Some(None),
         });

@@ -2,6 +2,7 @@
 //! reply, but no stored rows and no network.
 
 mod moments;
+mod pipelines;
 
 use crate::messages::{Counts, Hit, PassResult, ResultVersion};
 use crate::*;
@@ -61,12 +62,25 @@ const DOCUMENTS: [(&str, &str); 5] = [
 /// Searches [`DOCUMENTS`], split over two groups, and prints the reply. It also checks that the
 /// postings propose every match.
 fn search(command: Command, line: &str) -> String {
-    let (definition, args) = (index(SCHEMA), args(line));
+    search_in(SCHEMA, &DOCUMENTS, command, line)
+}
+
+/// Like [`search`], with another schema and other keys and JSON documents.
+fn search_in(
+    schema: &str,
+    documents: &[(&'static str, &'static str)],
+    command: Command,
+    line: &str,
+) -> String {
+    let (definition, args) = (index(schema), args(line));
     let request = match Request::parse(definition.clone(), command, &args) {
         Ok(request) => Arc::new(request),
         Err(error) => return printed(&error),
     };
-    let documents = DOCUMENTS.map(|(key, text)| (key.as_bytes(), Document::Json(text.into())));
+    let stored = |(key, text): &(&'static str, &'static str)| {
+        (key.as_bytes(), Document::Json((*text).into()))
+    };
+    let documents = Vec::from_iter(documents.iter().map(stored));
     let entry = |document| definition.entry(document).unwrap_or_default();
     let mut counts = Counts::default();
     for entry in documents.iter().map(|(_, document)| entry(document)) {
@@ -102,17 +116,24 @@ fn search(command: Command, line: &str) -> String {
                 written,
                 expired: 0,
             },
-            Some(matches.summary()),
+            Some(matches.summary()?),
         );
-        PassResult {
+        Ok(PassResult {
             version,
             summary,
             is_settled: true,
             loaded,
-        }
+        })
     };
     let mut search = ScatterGather::new(request.clone(), command, &args, counts.clone(), 0);
-    let answers = Vec::from_iter((0..).zip(documents.chunks(3)).map(pass_result));
+    let answers: Vec<_> = match (0..)
+        .zip(documents.chunks(documents.len().div_ceil(2)))
+        .map(pass_result)
+        .collect()
+    {
+        Ok(answers) => answers,
+        Err(error) => return printed(&error),
+    };
     // Both passes cover all shards (`true`). The second confirms the first, and ends the search.
     assert!(!search.add_pass(answers.clone(), true) && search.add_pass(answers, true));
     printed(&search.reply(Protocol::V2))
@@ -150,6 +171,18 @@ fn queries_match_as_in_redis() {
         ("do*·-cat", "a"),
         ("*un*", "a b d"),
         ("cat·~run", "b c"),
+        ("'cat·dog'", ""),
+        ("@w:'runs·über'", "a"),
+        ("%dug%", "b c"),
+        ("%%UBAR%%·@w:%%%running%%%", ""),
+        ("%%UBAR%%", "a"),
+        ("w'D?g*'", "a b c"),
+        ("w'?ber'", "a"),
+        ("w'*n*g'", "b"),
+        ("@t:{w'r?d*h'|'x·y'}", "a b"),
+        ("-@t:{'x·y'}", "b c d"),
+        ("@n:[.5·3]", "b"),
+        ("* FILTER n (2.5 7 FILTER n -inf +inf", "c"),
         ("@t:{RED}", "a"),
         ("@t:{red\\-ish|x·y}", "a b"),
         ("@t:{\"red-ish\"·|·true}", "b d"),
@@ -241,7 +274,7 @@ fn pipelines_merge_the_partial_results_of_the_groups() {
 fn errors_name_the_unsupported_feature_or_the_exceeded_limit() {
     let (deep, long) = ("(".repeat(MAX_DEPTH + 1), "a|".repeat(MAX_TERMS + 1));
     for (line, words) in [
-        ("%dog%", "fuzzy"),
+        ("%%dog%", "Syntax error"),
         ("dog HIGHLIGHT", "HIGHLIGHT is not supported"),
         ("dog LANGUAGE german", "german"),
         ("dog=>{$slop:1}", "$slop"),
@@ -262,14 +295,15 @@ fn errors_name_the_unsupported_feature_or_the_exceeded_limit() {
         );
     }
     for (line, words) in [
-        ("* APPLY 1 AS a", "APPLY"),
-        ("* FILTER upper(@t)", "upper"),
-        ("* GROUPBY 0 REDUCE TOLIST 1 @t", "TOLIST"),
+        ("* WITHCURSOR", "WITHCURSOR"),
+        ("* FILTER matched_terms()", "matched_terms"),
+        ("* GROUPBY 0 REDUCE QUANTILE 2 @n 0.5", "QUANTILE"),
     ] {
         assert!(search(Command::Aggregate, line).contains(words), "{line}");
     }
     for (line, words) in [
-        ("SCHEMA p GEO", "GEO"),
+        ("SCHEMA p GEOSHAPE", "GEOSHAPE"),
+        ("ON JSON SCHEMA $name AS name TAG", "Invalid JSONPath"),
         ("TEMPORARY 1 SCHEMA t TAG", "TEMPORARY"),
         ("SCHEMA t TAG t TEXT", "Duplicate"),
     ] {
@@ -348,4 +382,49 @@ fn a_long_text_is_sorted_by_all_of_it() {
         }
     };
     assert!(rank("a") < rank("z"));
+}
+
+#[test]
+fn places_are_found_within_a_circle() {
+    let schema = "ON JSON SCHEMA $.at AS at GEO";
+    let places = [
+        ("paris", r#"{"at":"2.3522,48.8566"}"#),
+        ("both", r#"{"at":["-0.1278, 51.5074","179.99 0"]}"#),
+        ("nowhere", r#"{"at":"2,91"}"#),
+    ];
+    for (query, reply) in [
+        ("@at:[2.35·48.85·1·km]", "(1 paris)"),
+        ("@at:[2.35·48.85·700·m]", "(0)"),
+        ("@at:[2.35·48.85·215·MI]", "(2 both paris)"),
+        ("@at:[-179.99·0·3·km]", "(1 both)"),
+        (
+            "@at:[$e·$n·$r·$u] PARAMS 8 e 0 n 51 r 100 u km DIALECT 2",
+            "(1 both)",
+        ),
+        ("* GEOFILTER at 2 49 50 km", "(1 paris)"),
+        ("*", "(2 both paris)"),
+        ("@at:[2·49·1·yards]", "ERR Invalid GeoFilter unit"),
+    ] {
+        let found = search_in(
+            schema,
+            &places,
+            Command::Search,
+            &format!("{query} NOCONTENT"),
+        );
+        assert_eq!(found, reply, "{query}");
+    }
+    assert_eq!([index(schema).level(), index(SCHEMA).level()], [6, 5]);
+}
+
+#[test]
+fn vectors_of_16_bits_are_compared_with_their_values() {
+    let schema = "ON JSON SCHEMA $.v AS v VECTOR FLAT 6 TYPE FLOAT16 DIM 1 DISTANCE_METRIC L2";
+    let vectors = [("a", r#"{"v":[2]}"#), ("b", r#"{"v":[3]}"#)];
+    // The bytes of "@B" are 3.125.
+    let line = "*=>[KNN·1·@v·$v·AS·d] RETURN 1 d PARAMS 2 v @B DIALECT 2";
+    assert_eq!(
+        search_in(schema, &vectors, Command::Search, line),
+        "(1 b (d 0.015625))"
+    );
+    assert_eq!(index(schema).level(), 6);
 }

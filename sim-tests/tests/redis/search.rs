@@ -411,3 +411,33 @@ async fn a_cluster_of_level_4_has_none() {
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }
+
+#[simulated::test]
+async fn places_are_searched_and_aggregated_across_groups() {
+    on(2, |_| async move {
+        let mut redis = proxy(1).await;
+        ask(&mut redis, "ft.create i schema at geo n numeric w text").await;
+        let each = (0..40).map(|n| format!("hset d:{n} at {n},0 n {n} w word{};", n % 2));
+        pipe(&mut redis, &String::from_iter(each)).await;
+        // One degree of the equator has 111 km.
+        let line = "ft.aggregate i %wurd1% apply geodistance(@at,0,0) as m filter @m<1000000 \
+                    groupby 0 reduce tolist 1 @n as all";
+        let odd = Reply::Array(["1", "3", "5", "7"].map(Reply::bulk).into());
+        let row = Reply::Array(vec![Reply::bulk("all"), odd]);
+        assert_eq!(
+            ask(&mut redis, line).await,
+            Reply::Array(vec![Reply::Integer(1), row])
+        );
+        let line = "ft.search i * geofilter at 20 0 350 km limit 0 0";
+        assert_eq!(ask(&mut redis, line).await, integers(&[7]));
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn below_level_6_no_index_has_places() {
+    let cluster = at_level(5, 2).await;
+    let refusal = say(&cluster, RedisPort::Proxy, "ft.create i schema at geo").await;
+    assert!(is_error(&refusal, "upgrade finish"), "{refusal:?}");
+    cluster.nodes.finish().await;
+}

@@ -322,7 +322,7 @@ impl Command {
             Command::Evict(_) => level::EVICTION,
             Command::Cancel { .. } | Command::Redirect { .. } => level::CANCELLED_MOVES,
             Command::FreezeFor { .. } => level::FREEZES_BY_LEVEL,
-            Command::Index(_) => level::SEARCH_INDEXES,
+            Command::Index(step) => step.level(),
             Command::Clocks(_) => level::LOGGED_CLOCKS,
             Command::Feed(request) => request.level(),
             Command::Notice { notice, .. } => notice.level(),

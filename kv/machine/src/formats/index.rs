@@ -36,6 +36,19 @@ pub enum Step {
     Update(Vec<Update>),
 }
 
+impl Step {
+    /// The lowest feature level of a group in which the step may be proposed.
+    pub(crate) fn level(&self) -> u32 {
+        let definition = match self {
+            Step::Install(encoded) => Definition::from_bytes(encoded),
+            Step::Proceed | Step::Drop(_) | Step::Update(_) => None,
+        };
+        definition.map_or(kv_redis::level::SEARCH_INDEXES, |definition| {
+            definition.level()
+        })
+    }
+}
+
 /// What a leader has made of a due key. It is ignored if the key has changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Update {

@@ -86,13 +86,8 @@ fn point(east: &[u8], north: &[u8]) -> CommandResult<Point> {
 
 /// Metres of a unit.
 fn unit(name: &[u8]) -> CommandResult<f64> {
-    match &name.to_ascii_lowercase()[..] {
-        b"m" => Ok(1.0),
-        b"km" => Ok(1000.0),
-        b"ft" => Ok(0.3048),
-        b"mi" => Ok(1609.34),
-        _ => fail("unsupported unit provided. please use M, KM, FT, MI"),
-    }
+    let unknown = || fail("unsupported unit provided. please use M, KM, FT, MI");
+    crate::geohash::unit(name).map_or_else(unknown, Ok)
 }
 
 fn coordinates(point: Point) -> Reply {

@@ -1,4 +1,4 @@
-//! The part of the query parser that reads conditions on tag, numeric and vector fields:
+//! The part of the query parser that reads conditions on all fields but those of text:
 //! `@f:{a | b}`, `@f:[1 5]`, `@f > 1`, `ismissing(@f)`, `VECTOR_RANGE` and `KNN`. The rest is in
 //! `parser.rs`.
 //!
@@ -7,11 +7,12 @@
 
 use super::lexer::{Token, find, unescaped};
 use super::parser::Parser;
-use super::{Affix, Node, Probe};
+use super::{Node, Pattern, Probe};
 use crate::definition::{Flag, Type};
 use crate::document::ordered;
+use crate::geo::{self, Circle};
 use crate::{CommandResult, MAX_RESULTS, arguments, fail, shown, unsupported};
-use kv_redis::double;
+use kv_redis::{double, geohash};
 use std::ops::RangeInclusive;
 
 /// The most *probes* in a query, which are the vectors that it measures distances from.
@@ -32,6 +33,7 @@ impl Type {
             Type::Numeric => "NUMERIC",
             Type::Text(_) => "TEXT",
             Type::Vector(_) => "VECTOR",
+            Type::Geo => "GEO",
         }
     }
 }
@@ -99,22 +101,31 @@ impl Parser<'_> {
     pub(super) fn tags(&mut self, name: &[u8]) -> CommandResult<Node> {
         let number = self.field(name, "TAG")?;
         let field = number.map(|number| &self.options.definition.fields[number]);
-        let (mut exact, mut affixes) = (Vec::new(), Vec::new());
+        let (mut exact, mut patterns) = (Vec::new(), Vec::new());
+        // Folds the case, unless the field is `CASESENSITIVE`. Nothing is trimmed.
+        let compared = |text: &[u8]| field.map_or(Vec::new(), |field| field.tag(text));
         loop {
             // Fails if the query has too many terms.
             self.count_term()?;
-            // `open` says whether the tag has a wildcard star before it, and one after it.
-            let (text, open) = self.tag()?;
-            // Folds the case, unless the field is `CASESENSITIVE`. Nothing is trimmed.
-            let text = field.map_or(Vec::new(), |field| field.tag(&text));
-            if text.is_empty() && field.is_some_and(|field| !field.has(Flag::IndexEmpty)) {
-                return fail("Use `INDEXEMPTY` in field creation to query for empty strings");
-            }
-            // A tag without a star is matched exactly. So is an empty one, as an affix (a prefix,
-            // suffix or infix) needs some text.
-            match open == [false; 2] || text.is_empty() {
-                true => exact.push(text),
-                false => affixes.push(Affix { text, open }),
+            self.lexer.skip_space();
+            if self.lexer.rest().starts_with(b"w")
+                && let Token::Wildcard(written) = self.lexer.peek()
+            {
+                self.lexer.next();
+                patterns.push(Pattern::wildcard(&compared(self.wildcard(written)?))?);
+            } else {
+                // `open` says whether the tag has a wildcard star before it, and one after it.
+                let (text, open) = self.tag()?;
+                let text = compared(&text);
+                if text.is_empty() && field.is_some_and(|field| !field.has(Flag::IndexEmpty)) {
+                    return fail("Use `INDEXEMPTY` in field creation to query for empty strings");
+                }
+                // A tag without a star is matched exactly. So is an empty one, as an affix (a
+                // prefix, suffix or infix) needs some text.
+                match open == [false; 2] || text.is_empty() {
+                    true => exact.push(text),
+                    false => patterns.push(Pattern::Affix(text, open)),
+                }
             }
             if !self.lexer.takes(&Token::Mark(b'|')) {
                 break;
@@ -123,25 +134,20 @@ impl Parser<'_> {
         self.expect(&Token::Mark(b'}'))?;
         exact.sort_unstable();
         exact.dedup();
-        Ok(number.map_or(Node::NOTHING, |number| Node::Tags(number, exact, affixes)))
+        Ok(number.map_or(Node::NOTHING, |number| Node::Tags(number, exact, patterns)))
     }
 
     /// Parses one tag. The flags say whether it has a star before it, and whether it has one after
     /// it.
     fn tag(&mut self) -> CommandResult<(Vec<u8>, [bool; 2])> {
-        self.lexer.skip_space();
         let rest = self.lexer.rest();
-        match rest.strip_prefix(b"*").unwrap_or(rest) {
-            [b'w', b'\'', ..] => return unsupported("a wildcard pattern (w'…')"),
-            // Quoted text, a parameter, or `''`, which is the empty tag. Any other apostrophe is
-            // part of a word. `text_of` unescapes the text, or looks up the parameter.
-            [b'"' | b'$', ..] | [b'\'', b'\'', ..] => {
-                return match self.lexer.next() {
-                    Token::Starred(token, open) => Ok((self.text_of(&token)?, open)),
-                    token => Ok((self.text_of(&token)?, [false; 2])),
-                };
-            }
-            _ => {}
+        let rest = rest.strip_prefix(b"*").unwrap_or(rest);
+        // An apostrophe that opens no quoted text is part of a word.
+        if matches!(rest, [b'"' | b'$', ..]) || self.lexer.quoted(rest).is_some() {
+            return match self.lexer.next() {
+                Token::Starred(token, open) => Ok((self.text_of(&token)?, open)),
+                token => Ok((self.text_of(&token)?, [false; 2])),
+            };
         }
         let (before, mut words) = (self.lexer.takes_text(b"*"), Vec::new());
         // Each word ends at the first of these bytes that has no backslash before it.
@@ -184,7 +190,7 @@ impl Parser<'_> {
         Ok(Bound::new(self.number()?, is_excluded))
     }
 
-    /// Parses what follows `@name:[`, which is a numeric range or a `VECTOR_RANGE`.
+    /// Parses what follows `@name:[`, which is a `VECTOR_RANGE` or an [area](Parser::area).
     pub(super) fn range(&mut self, name: &[u8]) -> CommandResult<Node> {
         if self.takes_word("VECTOR_RANGE") {
             let radius = self.number()?;
@@ -195,6 +201,17 @@ impl Parser<'_> {
                 _ => fail("VECTOR_RANGE needs a radius from 0 on"),
             };
         }
+        self.area(name)
+    }
+
+    /// Parses a numeric range or a circle, with its closing bracket.
+    pub(super) fn area(&mut self, name: &[u8]) -> CommandResult<Node> {
+        let definition = self.options.definition;
+        if let Some(field) = definition.field_number(&unescaped(name))
+            && definition.fields[field].field_type == Type::Geo
+        {
+            return Ok(Node::Near(field, self.circle()?));
+        }
         let (field, low) = (self.field(name, "NUMERIC")?, self.bound()?);
         // From dialect 2 on, `[5]` means `[5 5]`.
         let is_alone =
@@ -204,6 +221,21 @@ impl Parser<'_> {
         Ok(field.map_or(Node::NOTHING, |field| {
             Node::Range(field, between(low, high))
         }))
+    }
+
+    /// Parses `longitude latitude radius unit]`.
+    fn circle(&mut self) -> CommandResult<Circle> {
+        let centre = geo::checked([self.number()?, self.number()?]).or_else(fail)?;
+        let (radius, unit) = (self.number()?, self.lexer.next());
+        let Some(unit) = geohash::unit(&self.text_of(&unit)?) else {
+            return fail("Invalid GeoFilter unit");
+        };
+        self.expect(&Token::Mark(b']'))?;
+        let metres = radius * unit;
+        match metres > 0.0 && metres.is_finite() {
+            true => Ok(Circle { centre, metres }),
+            false => fail("Invalid GeoFilter radius"),
+        }
     }
 
     /// Parses what follows the field in a comparison such as `@price <= 5`. Returns `None` if no

@@ -9,6 +9,8 @@ pub(super) enum Token<'a> {
     Number(&'a [u8]),
     /// The text between two quotation marks.
     Quoted(&'a [u8]),
+    /// The text between the quotation marks of `w'…'`.
+    Wildcard(&'a [u8]),
     /// The name after `@`.
     Field(&'a [u8]),
     /// The name after `$`.
@@ -28,6 +30,8 @@ pub(super) struct Lexer<'a> {
     pub(super) text: &'a [u8],
     /// The offset in `text` of the next byte to read.
     pub(super) at: usize,
+    /// From dialect 2 on, there are single quotes, wildcard patterns and numbers such as `.5`.
+    pub(super) dialect: usize,
 }
 
 fn is_in_word(byte: u8) -> bool {
@@ -47,7 +51,7 @@ fn word_len(text: &[u8]) -> usize {
 }
 
 /// The length of the number at the start of `text`, or 0 if there is none.
-fn number_len(text: &[u8]) -> usize {
+fn number_len(text: &[u8], dialect: usize) -> usize {
     let digits = |from: usize| {
         let rest = text.iter().skip(from);
         Some(from + rest.take_while(|byte| byte.is_ascii_digit()).count()).filter(|to| *to > from)
@@ -57,7 +61,8 @@ fn number_len(text: &[u8]) -> usize {
     if (text.get(sign..sign + 3)).is_some_and(|word| word.eq_ignore_ascii_case(b"inf")) {
         return sign + 3;
     }
-    let Some(mut len) = digits(sign) else {
+    let begins_with_point = dialect > 1 && is(sign, b".") && digits(sign + 1).is_some();
+    let Some(mut len) = digits(sign).or(begins_with_point.then_some(sign)) else {
         return 0;
     };
     if is(len, b".") {
@@ -119,6 +124,12 @@ impl<'a> Lexer<'a> {
 
     pub(super) fn next(&mut self) -> Token<'a> {
         loop {
+            if let [b'w', quoted @ ..] = self.rest()
+                && let Some(text) = self.quoted(quoted).filter(|_| self.dialect > 1)
+            {
+                self.at += text.len() + 3;
+                return Token::Wildcard(text);
+            }
             let before = self.takes_text(b"*");
             if let Some(token) = self.text_token() {
                 return match [before, self.takes_text(b"*")] {
@@ -143,21 +154,26 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// The text between the quotation mark that `text` begins with and the matching one.
+    pub(super) fn quoted(&self, text: &'a [u8]) -> Option<&'a [u8]> {
+        let (mark, after) = text
+            .split_first()
+            .filter(|(mark, _)| b"\"'".contains(mark))?;
+        (*mark == b'"' || self.dialect > 1 || after.starts_with(b"'")).then_some(())?;
+        Some(&after[..find(after, &[*mark])?])
+    }
+
     /// Takes a word, number, quoted text or parameter, if one begins here. Only these tokens may
     /// have stars around them.
     fn text_token(&mut self) -> Option<Token<'a>> {
         let rest = self.rest();
         let (len, token) = match rest {
-            [b'"', after @ ..] => {
-                let len = find(after, b"\"")?;
-                (len + 2, Token::Quoted(&after[..len]))
-            }
-            [b'\'', b'\'', ..] => (2, Token::Quoted(&[])),
+            _ if let Some(text) = self.quoted(rest) => (text.len() + 2, Token::Quoted(text)),
             [b'$', after @ ..] => {
                 let len = Some(word_len(after)).filter(|len| *len > 0)?;
                 (len + 1, Token::Parameter(&after[..len]))
             }
-            _ => match (word_len(rest), number_len(rest)) {
+            _ => match (word_len(rest), number_len(rest, self.dialect)) {
                 (0, 0) => return None,
                 (word, number) if word > number => (word, Token::Word(&rest[..word])),
                 (_, number) => (number, Token::Number(&rest[..number])),

@@ -7,9 +7,12 @@
 mod fields;
 mod lexer;
 mod parser;
+mod pattern;
 
-pub(crate) use parser::parse;
+pub(crate) use parser::{Condition, QueryOptions, parse};
+pub(crate) use pattern::Pattern;
 
+use crate::geo::Circle;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -61,39 +64,21 @@ pub(crate) enum Node {
     /// One or more consecutive words in any of these fields. [`Query::words`] has them too, from
     /// the given position on.
     Phrase(Texts, Vec<Vec<u8>>, usize),
-    /// A word with a wildcard, in any of these fields.
-    Affix(Texts, Affix),
-    /// A tag field that has one of these sorted tags, or a tag that matches one of the affixes.
-    Tags(usize, Vec<Vec<u8>>, Vec<Affix>),
+    /// A word that matches a pattern, in any of these fields.
+    Like(Texts, Pattern),
+    /// A tag field that has one of these sorted tags, or a tag that matches one of the patterns.
+    Tags(usize, Vec<Vec<u8>>, Vec<Pattern>),
     /// A numeric field with a value in a range of [`ordered`](crate::document::ordered) numbers.
     Range(usize, RangeInclusive<u64>),
+    /// A `GEO` field with a point in a circle.
+    Near(usize, Circle),
     /// A field that the document lacks.
     Missing(usize),
     /// `VECTOR_RANGE`: the number of a probe, and the greatest distance from it that matches.
     Within(usize, f64),
 }
 
-/// A prefix, suffix or infix of a word or a tag. At least one side has a wildcard.
-#[derive(Debug)]
-pub(crate) struct Affix {
-    pub(crate) text: Vec<u8>,
-    /// Whether there is a wildcard before the text, and whether there is one after it.
-    pub(crate) open: [bool; 2],
-}
-
 impl Node {
     pub(crate) const ALL: Node = Node::And(Vec::new());
     pub(crate) const NOTHING: Node = Node::Or(Vec::new());
-}
-
-impl Affix {
-    pub(crate) fn matches(&self, term: &[u8]) -> bool {
-        match self.open {
-            [false, _] => term.starts_with(&self.text),
-            [true, false] => term.ends_with(&self.text),
-            [true, true] => term
-                .windows(self.text.len())
-                .any(|window| window == self.text),
-        }
-    }
 }

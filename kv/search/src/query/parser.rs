@@ -9,12 +9,15 @@
 //! | `@f:a b \| c` | `@f:(a b \| c)` | `(@f:a b) \| c`, with only `a` in the field |
 
 use super::lexer::{Lexer, Token, unescaped};
-use super::{Affix, Node, Probe, Query, Texts};
+use super::{Node, Pattern, Probe, Query, Texts};
 use crate::definition::{Definition, Flag, Type};
 use crate::{CommandResult, MAX_DEPTH, MAX_TERMS, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_redis::double;
 use std::collections::BTreeMap;
+
+/// The greatest Levenshtein distance of a fuzzy term.
+const MAX_EDITS: usize = 3;
 
 /// The index and the options of a request, which determine what its query means.
 pub(crate) struct QueryOptions<'a> {
@@ -51,26 +54,27 @@ enum OpenOperator {
 /// ignored.
 pub(super) type ParseResult = CommandResult<Option<Node>>;
 
-/// Parses the text of a query. `parameters` are those of the option `PARAMS`.
-pub(crate) fn parse(
-    text: &[u8],
-    definition: &Definition,
-    parameters: &BTreeMap<Bytes, Bytes>,
-    dialect: usize,
-    is_verbatim: bool,
+/// The option `FILTER` or `GEOFILTER` of `FT.SEARCH`, which narrows the query.
+pub(crate) struct Condition {
+    pub(crate) field: Bytes,
+    /// What a query would have after `@field:[`.
+    pub(crate) range: Vec<u8>,
+}
+
+/// Parses the text of a query, and the conditions that options add to it.
+pub(crate) fn parse<'a>(
+    text: &'a [u8],
+    conditions: &'a [Condition],
+    options: QueryOptions<'a>,
 ) -> CommandResult<Query> {
-    let fields = definition.fields.iter().enumerate();
+    let fields = options.definition.fields.iter().enumerate();
     let texts = fields.filter(|(_, field)| matches!(field.field_type, Type::Text(_)));
     let texts: Texts = texts.map(|(number, _)| number).collect();
+    let (at, dialect) = (0, options.dialect);
     let mut parser = Parser {
         texts: texts.clone(),
-        options: QueryOptions {
-            definition,
-            parameters,
-            dialect,
-            is_verbatim,
-        },
-        lexer: Lexer { text, at: 0 },
+        options,
+        lexer: Lexer { text, at, dialect },
         probes: Vec::new(),
         words: Vec::new(),
         terms: 0,
@@ -88,8 +92,18 @@ pub(crate) fn parse(
     // As in Redis, a filter that has only stop words matches nothing, except before `KNN`, where it
     // matches everything.
     let otherwise = nearest.map_or(Node::NOTHING, |_| Node::ALL);
+    let mut filter = filter.unwrap_or(otherwise);
+    for Condition { field, range } in conditions {
+        // The numbers of options have all forms in every dialect.
+        let (text, dialect) = (&range[..], 2);
+        parser.lexer = Lexer { text, at, dialect };
+        parser.count_term()?;
+        let condition = parser.area(field)?;
+        parser.expect(&Token::End)?;
+        filter = joined(Some(filter), Some(condition), false).unwrap_or(Node::NOTHING);
+    }
     Ok(Query {
-        filter: filter.unwrap_or(otherwise),
+        filter,
         nearest,
         probes: parser.probes,
         words: parser.words,
@@ -209,12 +223,11 @@ impl<'a> Parser<'a> {
             }
             Token::Mark(b'~') => (self.expression(OpenOperator::Optional, texts)?)
                 .map(|inner| Node::Optional(inner.into())),
-            Token::Mark(b'%') => return unsupported("a fuzzy match (%)"),
+            Token::Mark(b'%') => Some(self.fuzzy(texts)?),
             Token::Field(name) => self.in_field(name, texts)?,
-            Token::Word(b"w")
-                if self.options.dialect > 1 && self.lexer.rest().starts_with(b"'") =>
-            {
-                return unsupported("a wildcard pattern (w'…')");
+            Token::Wildcard(written) => {
+                let pattern = Pattern::wildcard(&text::folded(self.wildcard(written)?))?;
+                Some(Node::Like(texts.clone(), pattern))
             }
             Token::Word(word) if self.is_missing(word) => Some(self.missing()?),
             Token::Word(word) | Token::Number(word) => self.words(word, texts)?,
@@ -224,7 +237,7 @@ impl<'a> Parser<'a> {
                 let text = text::folded(&self.text_of(&token)?);
                 Some(match text.is_empty() {
                     true => Node::NOTHING,
-                    false => Node::Affix(texts.clone(), Affix { text, open }),
+                    false => Node::Like(texts.clone(), Pattern::Affix(text, open)),
                 })
             }
             _ => {
@@ -232,6 +245,26 @@ impl<'a> Parser<'a> {
                 return self.syntax_error();
             }
         })
+    }
+
+    /// Parses what follows the first `%` of a fuzzy term. Each pair of them allows one edit.
+    fn fuzzy(&mut self, texts: &Texts) -> CommandResult<Node> {
+        let mut distance = 1;
+        while distance < MAX_EDITS && self.lexer.takes(&Token::Mark(b'%')) {
+            distance += 1;
+        }
+        let token = self.lexer.next();
+        let pattern = Pattern::fuzzy(&text::folded(&self.text_of(&token)?), distance)?;
+        (0..distance).try_for_each(|_| self.expect(&Token::Mark(b'%')))?;
+        Ok(Node::Like(texts.clone(), pattern))
+    }
+
+    /// Returns the text of a wildcard pattern, or the value of the parameter that it names.
+    pub(super) fn wildcard(&self, written: &'a [u8]) -> CommandResult<&'a [u8]> {
+        match written {
+            [b'$', name @ ..] => Ok(self.parameter(name)?),
+            _ => Ok(written),
+        }
     }
 
     /// Whether `word` begins a call of `ismissing`. If so, this takes the opening bracket.

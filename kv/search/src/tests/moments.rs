@@ -74,7 +74,7 @@ impl Model {
         let (matches, version, _) = part.get_or_insert_with(|| self.scan(documents, group));
         PassResult {
             version: *version,
-            summary: Some(matches.summary()),
+            summary: matches.summary().ok(),
             is_settled: true,
             loaded: Vec::new(),
         }

@@ -50,7 +50,7 @@ fn read(input: &[u8]) -> bool {
                 written: 0,
                 expired: 0,
             },
-            summary: Some(matches.summary()),
+            summary: Some(matches.summary().ok()?),
             is_settled: true,
             loaded: vec![("k".into(), 1, request.load(&document).ok()?)],
         };

@@ -17,7 +17,6 @@ use crate::catalogue;
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use groups::Groups;
-use kv_redis::level::SEARCH_INDEXES;
 use kv_redis::table::{self, Search};
 use kv_redis::{Op, Protocol, Reply};
 use kv_search::{
@@ -154,13 +153,14 @@ impl Call {
     async fn create(&self, name: &Bytes, args: &[Bytes]) -> CommandResult<Reply> {
         if self.database != 0 {
             return exactly("Cannot create index on db != 0");
-        } else if !self.context.has_level(SEARCH_INDEXES).await? {
-            let level = self.context.level();
-            let reason =
-                format!("it needs feature level {SEARCH_INDEXES}, and the cluster has {level}");
-            return Err(self.context.refusal(kv_engine::Failure::too_new(&reason)));
         }
         let definition = Arc::new(Definition::parse(args)?);
+        let needed = definition.level();
+        if !self.context.has_level(needed).await? {
+            let level = self.context.level();
+            let reason = format!("it needs feature level {needed}, and the cluster has {level}");
+            return Err(self.context.refusal(kv_engine::Failure::too_new(&reason)));
+        }
         self.check(Right::Write, &definition)?;
         let (encoded, definitions) = (definition.to_bytes(), self.definitions().await?);
         let bytes: usize = definitions

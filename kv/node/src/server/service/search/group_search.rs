@@ -96,8 +96,8 @@ impl GroupSearch {
                 Err(exit) => return Err(exit),
             }
         };
-        let summary =
-            (!pass.known_versions.contains(&self.version)).then(|| scan.matches.summary());
+        let is_known = pass.known_versions.contains(&self.version);
+        let summary = (!is_known).then(|| scan.matches.summary()).transpose()?;
         let used = with_encoded(&summary, <[u8]>::len);
         let budget = MAX_ANSWER.checked_sub(used).ok_or_else(|| {
             Reply::error(format_args!(
