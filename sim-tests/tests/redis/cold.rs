@@ -7,7 +7,7 @@ use world::disk::SimDiskOptions;
 use world::observe::sink::hits;
 
 const WAITS: &str = "store: a read waits for the disk";
-/// No look ahead names the rows of sessions and other small tables of a shard.
+/// No look ahead names the rows of sessions.
 const FEW_WAITS: u64 = 12;
 
 /// Runs a test on one group, with the limits of real servers.
@@ -68,6 +68,21 @@ async fn the_pages_of_cold_collections_are_loaded_before_their_writes_are_applie
             );
         };
         crowd(32, first_proxy, add).await;
+        assert!(hits(WAITS) < FEW_WAITS, "{}", hits(WAITS));
+    })
+    .await;
+}
+
+#[simulated::test]
+async fn the_pages_of_deleted_collections_are_loaded_before_they_are_freed() {
+    on_members(1, |cluster| async move {
+        let mut redis = proxy(1).await;
+        make_hashes(&mut redis, 100).await;
+        cool_down(&cluster, 1).await;
+        let keys = String::from_iter((0..100).map(|n| format!(" h{n}")));
+        assert_eq!(number(&ask(&mut redis, &format!("del{keys}")).await), 100);
+        sleep(Duration::from_secs(5)).await;
+        assert!(hits("expiry: pages of a deleted collection are deleted") >= 100);
         assert!(hits(WAITS) < FEW_WAITS, "{}", hits(WAITS));
     })
     .await;

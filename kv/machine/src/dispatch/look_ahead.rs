@@ -3,7 +3,9 @@
 
 use super::machine::KvMachine;
 use crate::features::keys::changes::Changes;
-use crate::features::keys::read_ahead::{prefetch_changed, prefetch_key, prefetch_pages};
+use crate::features::keys::read_ahead::{
+    prefetch_changed, prefetch_counts, prefetch_key, prefetch_pages,
+};
 use crate::formats::command::Command;
 use crate::formats::query::Query;
 use crate::formats::sets;
@@ -15,6 +17,7 @@ use kv_wire::api::{Op, check_write};
 use kv_wire::question::Question;
 use kv_wire::{execute, slot};
 use raft::store::{Rows, StoreError};
+use std::collections::BTreeSet;
 
 /// A command that deletes expired keys has no more bytes than this.
 const EXPIRE_BYTES: usize = 32;
@@ -37,18 +40,26 @@ impl KvMachine {
             Command::Index(step) => self.indexes.prefetch(&self.shards, &self.space, rows, step),
             _ => {}
         }
+        let mut shards = BTreeSet::new();
+        let mut target_of = |key: &[u8]| {
+            let target = self.target_of(key, time_ms)?;
+            if shards.insert(target.shard) {
+                prefetch_counts(rows, &target);
+            }
+            Some(target)
+        };
         for set in sets.iter().flatten() {
-            if let Some(target) = self.target_of(set.key, time_ms) {
+            if let Some(target) = target_of(set.key) {
                 prefetch_key(rows, &target, set.key);
             }
         }
         for key in command.keys() {
-            if let Some(target) = self.target_of(key, time_ms) {
+            if let Some(target) = target_of(key) {
                 prefetch_changed(rows, &target, key);
             }
         }
         for (key, change) in command.parts().into_iter().flat_map(|part| &part.changes) {
-            if let Some(target) = self.target_of(key, time_ms) {
+            if let Some(target) = target_of(key) {
                 prefetch_pages(rows, &target, key, change.pages());
             }
         }

@@ -165,15 +165,21 @@ impl Pages {
         Ok(())
     }
 
-    /// Reads the pages that the next step deletes of the first grave.
-    pub(crate) fn read_reaped(self, rows: &Rows, front: &Cell<u64>) -> Result<(), StoreError> {
-        let Some((grave, from)) = self.graves(rows, front, 1)?.pop() else {
-            return Ok(());
-        };
-        let (collection, pages) = (keys::last_number(&grave), u64::from_row(&from)?..=u64::MAX);
-        let most = Threshold::ReapedPages.get();
-        self.range(rows, collection, pages, most, STEP_BYTES)
-            .map(drop)
+    /// [Prefetches](Rows::prefetch) the pages that the next step deletes. A grave whose pages are
+    /// cold counts as one page, so that those of many are loaded side by side.
+    pub(crate) fn prefetch_reaped(self, rows: &Rows, front: &Cell<u64>) {
+        let (mut pages, mut bytes) = (Threshold::ReapedPages.get(), STEP_BYTES);
+        let graves = rows.prefetch(self.graves(rows, front, GRAVES_AT_ONCE));
+        for (grave, from) in graves.unwrap_or_default() {
+            let numbers = u64::from_row(&from).unwrap_or_default()..=u64::MAX;
+            let read = self.range(rows, keys::last_number(&grave), numbers, pages, bytes);
+            let found = rows.prefetch(read).unwrap_or_default();
+            pages = pages.saturating_sub(found.len().max(1));
+            bytes = bytes.saturating_sub(found.iter().map(|(_, page)| page.len()).sum());
+            if pages == 0 || bytes == 0 {
+                return;
+            }
+        }
     }
 
     pub(crate) fn head(self, rows: &Rows, key: &[u8]) -> Result<Option<Head>, StoreError> {

@@ -2,7 +2,7 @@
 //! from its deadline on, whether its rows are deleted or not.
 
 use super::changes::Changes;
-use super::read_ahead::prefetch_changed;
+use super::read_ahead::{prefetch_changed, prefetch_counts};
 use super::{Keys, cuts};
 use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Report;
@@ -124,7 +124,9 @@ impl Keys {
     /// [Prefetches](Rows::prefetch) the rows that the next step would delete.
     pub(crate) fn prefetch_expired(&self, rows: &Rows, target: Target, locked: Locked<'_>) {
         let first_grave = &self.copies[&target.shard].first_grave;
-        rows.prefetch(target.pages().read_reaped(rows, first_grave));
+        target.pages().prefetch_reaped(rows, first_grave);
+        rows.prefetch(cuts::next(rows, target.pages(), locked));
+        prefetch_counts(rows, &target);
         let due = rows.prefetch(self.due_deadlines(rows, target, locked));
         for (row, _) in due.unwrap_or_default() {
             if let Some((_, key)) = keys::deadline_in(&row) {

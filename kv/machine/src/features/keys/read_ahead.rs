@@ -24,11 +24,17 @@ pub(crate) fn prefetch_key(rows: &Rows, target: &Target, key: &[u8]) -> Option<H
     Some(head)
 }
 
-/// Like [`prefetch_key`], with the rows of its shard that record a creation or a deletion.
+/// Like [`prefetch_key`], with the row that records a deletion.
 pub(crate) fn prefetch_changed(rows: &Rows, target: &Target, key: &[u8]) -> Option<Head> {
     rows.prefetch(absence::last_deleted(rows, target, absence::bucket(key)));
-    rows.prefetch(rows.get(&keys::counters(target.shard)));
     prefetch_key(rows, target, key)
+}
+
+/// Prefetches the rows of a shard that count its keys.
+pub(crate) fn prefetch_counts(rows: &Rows, target: &Target) {
+    rows.prefetch(rows.get(&keys::counters(target.shard)));
+    rows.prefetch(target.ledger().is_open(rows));
+    rows.prefetch(target.lists().listed(rows));
 }
 
 /// Like [`prefetch_changed`], with these pages of the key's collection.
