@@ -253,7 +253,7 @@ fn next_step(shard: &ShardStatus) -> Option<String> {
         ShardState::Serving => "still served here".into(),
         ShardState::Arriving => format!("arriving from {peer}"),
         ShardState::Leaving if shard.frozen => format!("being copied to {peer}"),
-        ShardState::Leaving => format!("served here until {peer} has fetched it"),
+        ShardState::Leaving => format!("served here until {peer} has fetched the data"),
         ShardState::Held => "held until another group joins".into(),
     })
 }

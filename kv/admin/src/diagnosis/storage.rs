@@ -18,7 +18,7 @@ const LONG_HELD: Duration = Duration::from_secs(6);
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let faster = (
-        "Move the data to faster disks, or add a group:",
+        "Replace the members by ones with faster disks (`kvctl member replace`), or add a group:",
         add_group(survey),
     );
     let memory = about(survey, lacking_memory, |who, memory| {
@@ -33,7 +33,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     });
     let reads = about(survey, slow_read, |who, mean| {
         let problem = format!(
-            "{who} a slow disk: reads of data that are not in memory take up to {} on average.",
+            "{who} a slow disk: a read of data that are not in memory takes about {}.",
             time(mean)
         );
         Finding::new(Check::Storage, &problem, faster)
@@ -126,10 +126,7 @@ mod tests {
         let [reads, writes] = &all[..] else {
             panic!("expected two findings");
         };
-        assert!(
-            reads.problem.contains("up to 10 ms on average"),
-            "{reads:?}"
-        );
+        assert!(reads.problem.contains("takes about 10 ms"), "{reads:?}");
         assert!(
             writes.problem.contains("back for up to 6.0 s"),
             "{writes:?}"
