@@ -49,8 +49,8 @@ fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Co
                 results.push(parts);
             }
         }
-        // `FT.AGGREGATE`. `begin` is the leaders' part of its pipeline: the leading steps on single rows, and a
-        // partial grouping or sorting. `finish` is the rest.
+        // `FT.AGGREGATE`. `begin` is the leaders' part of its pipeline: the leading steps on single
+        // rows, and a partial grouping or sorting. `finish` is the rest.
         Output::Rows(pipeline) => {
             // The nearest neighbours are known only after the merge, so the leaders could not begin
             // the pipeline on them.

@@ -166,7 +166,7 @@ impl Indexes {
         Ok((found, Some(next)))
     }
 
-    /// The rows of a dropped index that are deleted next, and the phase after them, if any are left.
+    /// The rows of a dropped index that are deleted next, and the next phase, if any are left.
     fn rows_to_sweep(
         &self,
         rows: &Rows,
