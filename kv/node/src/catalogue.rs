@@ -39,6 +39,27 @@ pub(crate) async fn all(cluster: &Cluster) -> Result<BTreeMap<Bytes, Bytes>, Fai
         .ok_or_else(|| Failure::Invalid("the catalogue of indexes is no hash".into()))
 }
 
+/// Gives an index another definition, unless it has been dropped or created anew meanwhile.
+pub(crate) async fn replace(
+    cluster: &Cluster,
+    name: &Bytes,
+    old: &Bytes,
+    new: &Bytes,
+) -> Result<(), Failure> {
+    let reads = vec![Read::Versions(vec![key()]), reading(op("hget", &[name]))];
+    if let [Reply::Array(versions), Reply::Bulk(stored)] = &cluster.read(reads, u64::MAX).await?[..]
+        && let [Reply::Integer(version)] = versions[..]
+        && stored == old
+    {
+        let (key, version) = (key(), Some(version as u64));
+        let shard = kv_wire::slot::shard(&key, cluster.shards().await?);
+        let set = kv_wire::Op::Redis(op("hset", &[name, new]));
+        let ops = vec![kv_wire::Op::Expect { key, version }, set];
+        cluster.write_in(shard, ops).await?;
+    }
+    Ok(())
+}
+
 /// Extracts the names and encoded definitions from the reply to `HGETALL`. `None` if the reply is
 /// not a map.
 pub(crate) fn pairs(reply: Reply) -> Option<BTreeMap<Bytes, Bytes>> {

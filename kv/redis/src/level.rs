@@ -123,6 +123,8 @@ pub const GUARDED_FOLLOWING: u32 = 6;
 pub const LOGGED_CLOCKS: u32 = 6;
 /// Every server lets `SCRIPT FLUSH` wait long, so servers may trust their cached scripts that long.
 pub const LONG_SCRIPT_LEASES: u32 = 6;
+/// Search indexes can compare words and tags in lower case, where older ones fold their case.
+pub const LOWER_CASE_INDEXES: u32 = 6;
 /// A server sends reads to the member of their group that is in its own zone.
 pub const NEAR_READS: u32 = 6;
 /// The elements of a pop that nobody receives go back to their key.

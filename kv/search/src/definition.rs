@@ -16,10 +16,12 @@ use std::collections::BTreeSet;
 use world::codec::{decode, encode};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The version of the definition's encoding, of the format of entries, and of text analysis. A
-/// build that changes any of them gives new indexes the next version, and keeps the old behaviour
-/// for the existing ones.
-const VERSION: u8 = 1;
+/// The first version of the definition's encoding, of the format of entries, and of text analysis.
+/// It compares words and tags after Unicode's case folding, so `ß` equals `ss`.
+const FOLDING: u8 = 1;
+/// The version that compares words and tags in lower case, as Redis does. Entries of one version
+/// are useless in another, so an index is rebuilt to [upgrade](Definition::upgraded) it.
+const LOWERING: u8 = 2;
 
 /// The hash of an encoded definition. Indexes that differ only in their names share their rows.
 pub type IndexId = u64;
@@ -89,7 +91,8 @@ pub(crate) const FLAGS: [(Flag, &str); 8] = [
 ];
 
 impl Definition {
-    /// Parses the arguments of `FT.CREATE` after the name of the index.
+    /// Parses the arguments of `FT.CREATE` after the name of the index. The result has the first
+    /// version, which every level can store.
     ///
     /// # Errors
     /// Returns the reply that says what is wrong with them.
@@ -126,7 +129,7 @@ impl Definition {
 
     fn of_all_hashes() -> Definition {
         Definition {
-            version: VERSION,
+            version: FOLDING,
             kind: Kind::Hash,
             prefixes: vec![Bytes::new()],
             score: 1.0,
@@ -171,7 +174,7 @@ impl Definition {
     /// Decodes a definition. Returns `None` if it is damaged, or was made by a newer build.
     pub fn from_bytes(bytes: &[u8]) -> Option<Definition> {
         let is_sound = |definition: &Definition| {
-            definition.version == VERSION
+            matches!(definition.version, FOLDING | LOWERING)
                 && matches!(definition.kind, Kind::Hash | Kind::Json)
                 && definition.fields.len() <= MAX_FIELDS
         };
@@ -185,10 +188,24 @@ impl Definition {
             Type::Vector(space) => space.element.bytes() == 2,
             Type::Tag(_) | Type::Numeric | Type::Text(_) => false,
         };
-        match self.fields.iter().any(is_later) {
-            true => level::FURTHER_FIELDS,
-            false => level::SEARCH_INDEXES,
+        match self.version {
+            LOWERING => level::LOWER_CASE_INDEXES,
+            _ if self.fields.iter().any(is_later) => level::FURTHER_FIELDS,
+            _ => level::SEARCH_INDEXES,
         }
+    }
+
+    /// The same index in the newest version. `None`: that would make no difference.
+    pub fn upgraded(&self) -> Option<Definition> {
+        let ignores_case = |field: &Field| match field.field_type {
+            Type::Text(_) => true,
+            Type::Tag(_) => !field.has(Flag::CaseSensitive),
+            Type::Numeric | Type::Vector(_) | Type::Geo => false,
+        };
+        (self.version == FOLDING && self.fields.iter().any(ignores_case)).then(|| Definition {
+            version: LOWERING,
+            ..self.clone()
+        })
     }
 
     /// Computes the id of an encoded definition.
@@ -212,11 +229,30 @@ impl Definition {
         self.fields.iter().position(|field| field.name == name)
     }
 
+    /// Returns a text in the form in which the index compares it without regard to case.
+    pub(crate) fn caseless(&self, text: &[u8]) -> Vec<u8> {
+        match self.version {
+            FOLDING => text::folded(text),
+            _ => text::lowered(text),
+        }
+    }
+
+    /// Splits a text into its words, in the form in which the index compares them.
+    pub(crate) fn words(&self, text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        text::words(text).map(|word| self.caseless(&word))
+    }
+
+    /// Returns a tag in the form in which a field compares it.
+    pub(crate) fn tag(&self, field: &Field, text: &[u8]) -> Vec<u8> {
+        match field.has(Flag::CaseSensitive) {
+            true => text.to_vec(),
+            false => self.caseless(text),
+        }
+    }
+
     pub(crate) fn is_stopword(&self, word: &[u8]) -> bool {
         match &self.stopwords {
-            Some(stopwords) => stopwords
-                .binary_search_by(|stopword| stopword[..].cmp(word))
-                .is_ok(),
+            Some(stopwords) => stopwords.binary_search(&text::folded(word).into()).is_ok(),
             None => text::is_stopword(word),
         }
     }
@@ -301,13 +337,5 @@ impl Field {
     /// Whether the field's values are case-folded for sorting.
     pub(crate) fn is_normalized(&self) -> bool {
         self.has(Flag::Sortable) && !self.has(Flag::Unnormalized)
-    }
-
-    /// Returns a tag in the form in which this field compares it.
-    pub(crate) fn tag(&self, text: &[u8]) -> Vec<u8> {
-        match self.has(Flag::CaseSensitive) {
-            true => text.to_vec(),
-            false => text::folded(text),
-        }
     }
 }

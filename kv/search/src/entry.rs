@@ -331,12 +331,12 @@ impl Draft {
         let with_empty = field.has(Flag::IndexEmpty);
         if let Type::Tag(separator) = field.field_type {
             for tag in text::tags(text, separator).filter(|tag| with_empty || !tag.is_empty()) {
-                self.add(field.tag(tag), 1);
+                self.add(definition.tag(field, tag), 1);
             }
             return;
         }
         let empty = (with_empty && text.is_empty()).then(Vec::new);
-        for word in text::words(text).chain(empty) {
+        for word in definition.words(text).chain(empty) {
             if !definition.is_stopword(&word) {
                 let number = self.add(word, 1);
                 self.sequence.push(Some(number));

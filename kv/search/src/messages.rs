@@ -8,6 +8,7 @@
 //! An *entry* is what an index stores about one document. A key is *due* from a write until its new
 //! entry is stored, and the *backfill* of a new index marks the existing keys as due.
 
+use crate::IndexId;
 use crate::document::Row;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,9 @@ pub enum Task {
     Pass(Box<SearchPass>),
     /// Forget the search with this id, which is over.
     End(u64),
+    /// Like [`Task::Status`], for an index that is to replace the one with this id. It is refused if
+    /// the group lacks the space for both. Level 6.
+    Replace(IndexId),
 }
 
 /// A search pass. Each pass has the whole search, so a leader that does not know the search,

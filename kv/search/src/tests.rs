@@ -17,7 +17,8 @@ fn args(line: &str) -> Vec<Bytes> {
 }
 
 fn index(line: &str) -> Arc<Definition> {
-    Definition::parse(&args(line)).expect("valid").into()
+    let first = Definition::parse(&args(line)).expect("valid");
+    first.upgraded().unwrap_or(first).into()
 }
 
 /// Prints a reply on one line, with brackets around arrays and maps.
@@ -314,7 +315,8 @@ fn errors_name_the_unsupported_feature_or_the_exceeded_limit() {
 /// Rows and logs contain these bytes. Changing them needs a new version of definitions.
 #[test]
 fn definitions_entries_and_postings_keep_their_bytes() {
-    let (definition, mut stored) = (index(SCHEMA), Vec::new());
+    let definition = Definition::parse(&args(SCHEMA)).expect("valid");
+    let mut stored = Vec::new();
     let language = r#"{"w":"Straße İSTANBUL ǅ generously skies e\\-mail snake_case 3.14 中文"}"#;
     for (key, text) in DOCUMENTS[..4].iter().chain(&[("l", language)]) {
         let entry = definition
@@ -413,7 +415,8 @@ fn places_are_found_within_a_circle() {
         );
         assert_eq!(found, reply, "{query}");
     }
-    assert_eq!([index(schema).level(), index(SCHEMA).level()], [6, 5]);
+    let level = |schema| Definition::parse(&args(schema)).expect("valid").level();
+    assert_eq!([schema, SCHEMA].map(level), [6, 5]);
 }
 
 #[test]
@@ -427,4 +430,22 @@ fn vectors_of_16_bits_are_compared_with_their_values() {
         "(1 b (d 0.015625))"
     );
     assert_eq!(index(schema).level(), 6);
+}
+
+#[test]
+fn words_and_tags_are_compared_in_lower_case() {
+    let documents = [
+        ("a", r#"{"w":"Weiß","t":"Weiß"}"#),
+        ("b", r#"{"w":"WEISS","t":"WEISS"}"#),
+    ];
+    let found = |query: &str| {
+        let line = format!("{query} NOCONTENT DIALECT 2");
+        search_in(SCHEMA, &documents, Command::Search, &line)
+    };
+    for query in ["@t:{WEIẞ}", "weiß", "\"Weiß\"", "*iß", "w'wei?'"] {
+        assert_eq!(found(query), "(1 a)", "{query}");
+    }
+    for query in ["@t:{weiss}", "Weiss", "@t:{*ss}"] {
+        assert_eq!(found(query), "(1 b)", "{query}");
+    }
 }

@@ -1,5 +1,6 @@
-//! Text analysis: tokenizing, case folding, stop words and English stemming, for both documents and
+//! Text analysis: tokenizing, case mapping, stop words and English stemming, for both documents and
 //! queries. Stored entries depend on the results, so the libraries are pinned to exact versions.
+//! Lower case comes from Rust's Unicode tables, to which a release only adds new characters.
 
 use crate::{CommandResult, shown, unsupported};
 use rust_stemmers::{Algorithm, Stemmer};
@@ -29,17 +30,29 @@ pub(crate) fn check_language(name: &[u8]) -> CommandResult<()> {
     }
 }
 
-/// Applies Unicode case folding. Bytes that are not UTF-8 stay as they are.
+/// Applies Unicode case folding.
 pub(crate) fn folded(text: &[u8]) -> Vec<u8> {
+    with_case(text, caseless::default_case_fold_str)
+}
+
+/// Lowers the case of each character by itself, as Redis does. So a final `Σ` becomes `σ`.
+pub(crate) fn lowered(text: &[u8]) -> Vec<u8> {
+    with_case(text, |valid| {
+        valid.chars().flat_map(char::to_lowercase).collect()
+    })
+}
+
+/// Maps the case of a text. Bytes that are not UTF-8 stay as they are.
+fn with_case(text: &[u8], map: fn(&str) -> String) -> Vec<u8> {
     if text.is_ascii() {
         return text.to_ascii_lowercase();
     }
-    let mut folded = Vec::with_capacity(text.len());
+    let mut mapped = Vec::with_capacity(text.len());
     for chunk in text.utf8_chunks() {
-        folded.extend(caseless::default_case_fold_str(chunk.valid()).bytes());
-        folded.extend(chunk.invalid());
+        mapped.extend(map(chunk.valid()).bytes());
+        mapped.extend(chunk.invalid());
     }
-    folded
+    mapped
 }
 
 /// Whether a byte ends a word, unless a backslash comes before it. Redis takes line breaks out of
@@ -48,7 +61,7 @@ fn separates(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte.is_ascii_punctuation() && !b"_\\".contains(&byte)
 }
 
-/// Splits a text into its case-folded words.
+/// Splits a text into its words.
 pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let mut bytes = text.iter().copied();
     std::iter::from_fn(move || {
@@ -61,7 +74,7 @@ pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
                 _ => word.push(byte),
             }
         }
-        (!word.is_empty()).then(|| folded(&word))
+        (!word.is_empty()).then_some(word)
     })
 }
 

@@ -280,3 +280,40 @@ async fn a_full_group_evicts_from_its_cache_before_it_refuses_anybody() {
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }
+
+#[simulated::test]
+async fn an_old_search_index_is_rebuilt_only_when_there_is_room_for_two() {
+    let mut options = small_disks(1);
+    let adjust = options.adjust.clone();
+    options.adjust = std::sync::Arc::new(move |replica| {
+        adjust(replica);
+        replica.level = 5;
+    });
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    cluster.settled().await;
+    let say = async |line: &str| crate::redis::say(&cluster, RedisPort::Proxy, line).await;
+    say("ft.create i schema w text").await;
+    say("hset a w Weiß").await;
+    say("hset b w Weiss").await;
+    for document in 0..60 {
+        let words = String::from_iter((0..100).map(|word| format!("w{word}x{document},")));
+        say(&format!("hset d{document} w {words}")).await;
+    }
+    (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));
+    sleep(NOTICE).await;
+    let (count, _) = fill(&cluster, 0).await;
+    delete_all(&cluster, 0..10).await;
+    crate::redis::install_newest(&cluster).await;
+    let at = cluster.clone();
+    let finished = cluster.nodes.run(async move { at.finish_upgrade().await });
+    finished.await.expect("all servers are new");
+    let matches = async || {
+        sleep(Duration::from_secs(40)).await;
+        say("ft.search i weiss limit 0 0").await
+    };
+    assert_eq!(matches().await, Reply::Array(vec![Reply::Integer(2)]));
+    assert!(!is_refused(&cluster, "set short v").await);
+    delete_all(&cluster, 10..count).await;
+    assert_eq!(matches().await, Reply::Array(vec![Reply::Integer(1)]));
+    cluster.nodes.finish().await;
+}

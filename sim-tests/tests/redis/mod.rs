@@ -82,6 +82,19 @@ async fn at_level(level: u32, joined: usize) -> KvCluster {
     cluster
 }
 
+/// Restarts the members of the controller and of all groups, one by one, with the newest build.
+pub(crate) async fn install_newest(cluster: &KvCluster) {
+    for group in 0..=cluster.groups() {
+        for node in cluster.members(group) {
+            cluster.nodes.stop(cluster.key(group, node)).await;
+            cluster.install(group, node, kv_redis::level::NEWEST);
+            cluster.nodes.start(cluster.key(group, node));
+        }
+    }
+    cluster.settled().await;
+    sleep(Duration::from_secs(3)).await;
+}
+
 /// The reply to a command, whose words are separated by spaces. It is sent again while it is
 /// refused.
 pub(crate) async fn say(cluster: &KvCluster, port: RedisPort, line: &str) -> Reply {

@@ -4,6 +4,7 @@ use super::counts::on;
 use super::*;
 use futures_util::future::{join, join_all};
 use world::clock::now;
+use world::observe::sink::hits;
 
 const CREATE: &str = "ft.create i prefix 1 d: schema t tag n numeric w text";
 
@@ -439,5 +440,44 @@ async fn below_level_6_no_index_has_places() {
     let cluster = at_level(5, 2).await;
     let refusal = say(&cluster, RedisPort::Proxy, "ft.create i schema at geo").await;
     assert!(is_error(&refusal, "upgrade finish"), "{refusal:?}");
+    cluster.nodes.finish().await;
+}
+
+#[simulated::test]
+async fn an_index_of_level_5_answers_while_it_is_rebuilt_in_lower_case() {
+    let cluster = at_level(5, 2).await;
+    let create = async {
+        let mut redis = proxy(1).await;
+        fill(&mut redis, 3000).await;
+        ask(&mut redis, "hset d:a t Weiß;hset d:b t WEISS").await;
+        ask(&mut redis, CREATE).await;
+        assert_eq!(count(&mut redis, "@t:{weiss}").await, 2);
+    };
+    cluster.nodes.run(create).await;
+    install_newest(&cluster).await;
+    let at = cluster.clone();
+    let upgrade = async move {
+        let mut redis = proxy(2).await;
+        assert_eq!(count(&mut redis, "@t:{weiss}").await, 2);
+        at.finish_upgrade().await.expect("all servers are new");
+        let began = now();
+        loop {
+            let asked = now();
+            let found = count(&mut redis, "@t:{weiss}").await;
+            assert!(asked.elapsed() < Duration::from_secs(1));
+            assert!(found > 0 && began.elapsed() < Duration::from_secs(60));
+            if found == 1 {
+                break;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(count(&mut redis, "@t:{weiß}").await, 1);
+        assert_eq!(count(&mut redis, "*").await, 3002);
+        assert_eq!(hits("index: it is dropped"), 0);
+        sleep(Duration::from_secs(90)).await;
+        assert!(hits("index: it is dropped") > 0);
+        assert_eq!(count(&mut redis, "*").await, 3002);
+    };
+    cluster.nodes.run(upgrade).await;
     cluster.nodes.finish().await;
 }

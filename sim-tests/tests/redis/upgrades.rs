@@ -1,6 +1,6 @@
 //! Commands during the last step of an upgrade.
 
-use super::{at_level, pipe, proxy};
+use super::{at_level, install_newest, pipe, proxy};
 use kv_redis::Reply;
 use kv_redis::level::NEWEST;
 use sim_tests::sim::nodes::eventually;
@@ -12,13 +12,7 @@ use world::clock::sleep;
 #[simulated::test]
 async fn a_command_waits_for_a_group_that_has_yet_to_take_the_level_of_the_cluster() {
     let cluster = at_level(4, 2).await;
-    for (group, node) in (0..=2).flat_map(|group| [(group, 1), (group, 2), (group, 3)]) {
-        cluster.nodes.stop(cluster.key(group, node)).await;
-        cluster.install(group, node, NEWEST);
-        cluster.nodes.start(cluster.key(group, node));
-    }
-    cluster.settled().await;
-    sleep(Duration::from_secs(3)).await;
+    install_newest(&cluster).await;
     let at = cluster.clone();
     let work = async move {
         let streams = Vec::from_iter((0..8).map(|number| format!("stream{number}")));

@@ -101,6 +101,11 @@ impl Space {
         Ok(Ack::Done)
     }
 
+    /// The bytes that the quota still allows.
+    pub(crate) fn free(&self, rows: &Rows) -> u64 {
+        (self.limit().unwrap_or(u64::MAX)).saturating_sub(self.used(rows))
+    }
+
     pub(crate) fn has_space(&self, rows: &Rows, bytes: u64) -> bool {
         (self.limit()).is_none_or(|limit| self.used(rows).saturating_add(bytes) <= limit)
     }

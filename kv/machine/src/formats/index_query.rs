@@ -36,6 +36,9 @@ pub struct Census {
     pub total: u32,
     /// For each: the sums of the shards that have begun it.
     pub sums: BTreeMap<IndexId, Status>,
+    /// Bytes that the group's quota still allows.
+    #[serde(skip)]
+    pub free: u64,
 }
 
 /// An index in all served shards, at one moment.

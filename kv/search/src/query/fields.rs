@@ -100,10 +100,11 @@ impl Parser<'_> {
     /// in Redis.
     pub(super) fn tags(&mut self, name: &[u8]) -> CommandResult<Node> {
         let number = self.field(name, "TAG")?;
-        let field = number.map(|number| &self.options.definition.fields[number]);
+        let definition = self.options.definition;
+        let field = number.map(|number| &definition.fields[number]);
         let (mut exact, mut patterns) = (Vec::new(), Vec::new());
-        // Folds the case, unless the field is `CASESENSITIVE`. Nothing is trimmed.
-        let compared = |text: &[u8]| field.map_or(Vec::new(), |field| field.tag(text));
+        // Lowers the case, unless the field is `CASESENSITIVE`. Nothing is trimmed.
+        let compared = |text: &[u8]| field.map_or(Vec::new(), |field| definition.tag(field, text));
         loop {
             // Fails if the query has too many terms.
             self.count_term()?;

@@ -226,15 +226,15 @@ impl<'a> Parser<'a> {
             Token::Mark(b'%') => Some(self.fuzzy(texts)?),
             Token::Field(name) => self.in_field(name, texts)?,
             Token::Wildcard(written) => {
-                let pattern = Pattern::wildcard(&text::folded(self.wildcard(written)?))?;
+                let pattern = Pattern::wildcard(&self.caseless(self.wildcard(written)?))?;
                 Some(Node::Like(texts.clone(), pattern))
             }
             Token::Word(word) if self.is_missing(word) => Some(self.missing()?),
             Token::Word(word) | Token::Number(word) => self.words(word, texts)?,
-            Token::Parameter(name) => Some(self.word(text::folded(self.parameter(name)?), texts)),
+            Token::Parameter(name) => Some(self.word(self.caseless(self.parameter(name)?), texts)),
             Token::Quoted(phrase) => Some(self.phrase(phrase, texts)?),
             Token::Starred(token, open) => {
-                let text = text::folded(&self.text_of(&token)?);
+                let text = self.caseless(&self.text_of(&token)?);
                 Some(match text.is_empty() {
                     true => Node::NOTHING,
                     false => Node::Like(texts.clone(), Pattern::Affix(text, open)),
@@ -247,6 +247,10 @@ impl<'a> Parser<'a> {
         })
     }
 
+    fn caseless(&self, text: &[u8]) -> Vec<u8> {
+        self.options.definition.caseless(text)
+    }
+
     /// Parses what follows the first `%` of a fuzzy term. Each pair of them allows one edit.
     fn fuzzy(&mut self, texts: &Texts) -> CommandResult<Node> {
         let mut distance = 1;
@@ -254,7 +258,7 @@ impl<'a> Parser<'a> {
             distance += 1;
         }
         let token = self.lexer.next();
-        let pattern = Pattern::fuzzy(&text::folded(&self.text_of(&token)?), distance)?;
+        let pattern = Pattern::fuzzy(&self.caseless(&self.text_of(&token)?), distance)?;
         (0..distance).try_for_each(|_| self.expect(&Token::Mark(b'%')))?;
         Ok(Node::Like(texts.clone(), pattern))
     }
@@ -287,7 +291,7 @@ impl<'a> Parser<'a> {
     fn words(&mut self, first: &'a [u8], texts: &Texts) -> ParseResult {
         let (mut node, mut text) = (None, first);
         loop {
-            let word = text::folded(&unescaped(text));
+            let word = self.caseless(&unescaped(text));
             if !self.options.definition.is_stopword(&word) {
                 // `false` joins the words with AND.
                 node = joined(node, Some(self.word(word, texts)), false);
@@ -301,7 +305,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Makes the node for a case-folded word, and adds its forms to the words of the query.
+    /// Makes the node for a [caseless](Self::caseless) word, and adds its forms to the words of the query.
     fn word(&mut self, word: Vec<u8>, texts: &Texts) -> Node {
         let (first, stem) = (self.words.len(), text::stem(&word));
         // An entry has no marked stem for a word that is short or is its own stem. So the stem is
@@ -321,7 +325,8 @@ impl<'a> Parser<'a> {
 
     fn phrase(&mut self, phrase: &[u8], texts: &Texts) -> CommandResult<Node> {
         let mut words = Vec::new();
-        for word in text::words(phrase).filter(|word| !self.options.definition.is_stopword(word)) {
+        let definition = self.options.definition;
+        for word in (definition.words(phrase)).filter(|word| !definition.is_stopword(word)) {
             self.count_term().map(|()| words.push(word))?;
         }
         if phrase.is_empty() {

@@ -251,6 +251,7 @@ impl Indexes {
     fn census(&self, state: State<'_>) -> Census {
         let mut all = Census {
             total: state.shards.total(),
+            free: state.space.free(state.rows),
             ..Census::default()
         };
         for (shard, shard_indexes) in self.copies.iter() {

@@ -154,7 +154,12 @@ impl Call {
         if self.database != 0 {
             return exactly("Cannot create index on db != 0");
         }
-        let definition = Arc::new(Definition::parse(args)?);
+        let mut definition = Arc::new(Definition::parse(args)?);
+        if let Some(newest) = definition.upgraded()
+            && self.context.has_level(newest.level()).await?
+        {
+            definition = newest.into();
+        }
         let needed = definition.level();
         if !self.context.has_level(needed).await? {
             let level = self.context.level();

@@ -10,23 +10,22 @@
 //! a due key. Neither has to do with transactions.
 
 use super::entries::Source;
+use super::rebuild;
 use crate::catalogue;
 use crate::server::service::KvService;
 use futures_util::future::join;
 use kv_engine::Cluster;
 use kv_machine::command::{Ack, Command};
 use kv_machine::index::{Step, Update};
-use kv_machine::index_query::{Census, Chores, IndexQuery, Job};
+use kv_machine::index_query::{Chores, IndexQuery, Job};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
-use kv_search::messages::{Answer, IndexRequest, Task};
-use kv_search::{Definition, Entry, IndexId};
+use kv_search::{Entry, IndexId};
 use kv_thresholds::Threshold;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use world::clock::{Duration, Instant, now, sleep, timeout};
-use world::codec::{decode, encode};
 
 /// The longest time between two checks for work, if the state machine reports none.
 const TICK: Duration = Duration::from_millis(500);
@@ -166,7 +165,7 @@ async fn review_catalogue(service: &KvService, cluster: &Cluster) -> Infallible 
     let mut absent_since = BTreeMap::<IndexId, Instant>::new();
     loop {
         let _ = timeout(REVIEW, until_many_more_indexes(service)).await;
-        install_missing(service, cluster).await;
+        rebuild::review(service, cluster, MAX_KEPT).await;
         let mut installed = chores(service, None)
             .await
             .map_or(Vec::new(), |work| work.indexes);
@@ -174,7 +173,7 @@ async fn review_catalogue(service: &KvService, cluster: &Cluster) -> Infallible 
             let Ok(named) = catalogue::all(cluster).await else {
                 continue;
             };
-            let named = Vec::from_iter(named.values().map(|encoded| Definition::id(encoded)));
+            let named = Vec::from_iter(named.values().flat_map(rebuild::needed_ids));
             installed.retain(|id| !named.contains(id));
         }
         absent_since.retain(|id, _| installed.contains(id));
@@ -208,35 +207,4 @@ async fn until_many_more_indexes(service: &KvService) {
         }
         progress.await;
     }
-}
-
-/// If this group stores the catalogue and lacks one of its indexes, as after a restore, this makes
-/// all groups install that index. Otherwise only the first search would. This group comes last, so
-/// that it still lacks the index and tries again if another group is down.
-///
-/// Returns `None` if it has stopped early, which needs no handling.
-async fn install_missing(service: &KvService, cluster: &Cluster) -> Option<()> {
-    let query = (service.replica.is_leader()).then(|| Query::Index(IndexQuery::Census.into()))?;
-    let Census { total, sums } = inspect(&service.replica, query).await?;
-    let named = service.catalogue(total).await?.into_values();
-    for definition in named.filter(|encoded| !sums.contains_key(&Definition::id(encoded))) {
-        // Asking for the status makes a group install an index that it lacks.
-        let task = Task::Status;
-        let (request, mut remaining) = (
-            encode(&IndexRequest { definition, task }),
-            BTreeSet::from_iter(0..total),
-        );
-        let is_own = |shard: &u32| cluster.group_of(*shard) == Some(service.group);
-        // A request is routed to a group by any one of its shards, the anchor. The answer lists all
-        // shards of that group, so each group is asked once.
-        while let Some(anchor) = remaining.iter().copied().min_by_key(is_own) {
-            remaining.remove(&anchor);
-            let answer: Answer = decode(&cluster.search(anchor, request.clone()).await.ok()?)?;
-            answer
-                .shards
-                .iter()
-                .for_each(|shard| _ = remaining.remove(shard));
-        }
-    }
-    Some(())
 }

@@ -19,6 +19,7 @@
 //! - `group_search` executes the passes of one search, and `scan` finds and maintains its matches.
 //! - `admission` limits the memory of searches, and the number of long scans.
 //! - `indexer` brings the stored indexes up to date in the background.
+//! - `rebuild` makes all groups build an index after a restore or an upgrade.
 //! - `entries` computes and caches index entries, for both searches and the indexer.
 //! - `write_throttle` delays writes, so that a search's result settles or the indexer catches up.
 //! - `census` reports the indexes for the cluster's status.
@@ -28,6 +29,7 @@ mod census;
 mod entries;
 mod group_search;
 pub(in crate::server) mod indexer;
+mod rebuild;
 mod scan;
 mod write_throttle;
 
@@ -41,7 +43,7 @@ use entries::Entries;
 use group_search::GroupSearch;
 use kv_machine::command::Command;
 use kv_machine::index::Step;
-use kv_machine::index_query::{Batch, DocumentState, IndexQuery, Overview};
+use kv_machine::index_query::{Batch, Census, DocumentState, IndexQuery, Overview};
 use kv_machine::inspect::inspect;
 use kv_machine::query::{self, Query};
 use kv_redis::Reply;
@@ -185,6 +187,7 @@ impl KvService {
         };
         let reply = match task {
             Task::Status => context.status().await.map(IndexReply::Status),
+            Task::Replace(old) => context.replace(old).await.map(IndexReply::Status),
             Task::Count(words) => context.count(words).await.map(IndexReply::Counts),
             Task::Pass(pass) => context.search_pass(&pass).await,
             Task::End(id) => {
@@ -322,6 +325,17 @@ impl RequestContext<'_> {
             self.shards.clone_from(&overview.shards);
         }
         Ok(overview.status)
+    }
+
+    /// Executes [`Task::Replace`]. Clients keep as much space as the new index is expected to take.
+    async fn replace(&mut self, old: IndexId) -> Result<Status, EarlyExit> {
+        let is_lacking = self.overview().await?.is_lacking;
+        let census: Census = self.inspect(IndexQuery::Census).await?;
+        let bytes = |id| census.sums.get(&id).map_or(0, |sums| sums.bytes);
+        if is_lacking && census.free.saturating_add(bytes(self.id)) < 2 * bytes(old) {
+            return Err(Reply::error("the group lacks the space to rebuild the index").into());
+        }
+        self.status().await
     }
 
     /// Executes [`Task::Count`]: returns this group's statistics for scoring these words.
