@@ -45,8 +45,8 @@ pub enum Task {
     Pass(Box<SearchPass>),
     /// Forget the search with this id, which is over.
     End(u64),
-    /// Like [`Task::Status`], for an index that is to replace the one with this id. It is refused if
-    /// the group lacks the space for both. Level 6.
+    /// Like [`Task::Status`], for an index that is to replace the one with this id. It is refused
+    /// if the group lacks the space for both. Level 6.
     Replace(IndexId),
 }
 

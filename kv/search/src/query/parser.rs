@@ -305,7 +305,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Makes the node for a [caseless](Self::caseless) word, and adds its forms to the words of the query.
+    /// Makes the node for a [caseless](Self::caseless) word, and adds its forms to the query's.
     fn word(&mut self, word: Vec<u8>, texts: &Texts) -> Node {
         let (first, stem) = (self.words.len(), text::stem(&word));
         // An entry has no marked stem for a word that is short or is its own stem. So the stem is
