@@ -5,7 +5,7 @@ use kv_admin::diagnosis::time;
 use std::fmt;
 use std::time::Duration;
 
-/// It reads as "1.0 GiB of 4.0 GiB, 50.0 MiB/s, about 61 s left".
+/// A transfer's progress, shown as "1.0 GiB of 4.0 GiB, 50.0 MiB/s, about 61 s left".
 pub(crate) struct Progress {
     pub(crate) done: u64,
     pub(crate) bytes: u64,

@@ -96,7 +96,7 @@ impl<'a> Path<'a> {
     /// part of a name, and a path of blanks is the root.
     ///
     /// # Errors
-    /// Those of [`Path::parse`].
+    /// Returns the same errors as [`Path::parse`].
     pub fn parse_at_level_5(text: &'a [u8]) -> Result<Path<'a>, Error> {
         Path::parse_with(text, &[' '])
     }

@@ -1,6 +1,6 @@
 //! The pipeline of `FT.AGGREGATE`: `LOAD`, `APPLY`, `FILTER`, `GROUPBY`, `SORTBY` and `LIMIT`.
 //!
-//! It is executed in two phases. Each leader executes the leading steps that work on single rows on
+//! A pipeline has two phases. Each leader executes the leading steps that work on single rows on
 //! its own matches, and as much of the next step as it can: a partial aggregation, or a local top-k
 //! ([`Pipeline::begin`]). The coordinator merges these partial results, and executes the other
 //! steps ([`Pipeline::finish`]). A *step* is one stage of the pipeline.
@@ -253,9 +253,9 @@ impl Pipeline {
 /// What is known about the names in the rows that reach a step.
 #[derive(Default)]
 struct Scope {
-    /// Those that earlier steps have made.
+    /// The names that earlier steps have made.
     made: BTreeSet<Bytes>,
-    /// After a `GROUPBY`, rows have no others.
+    /// After a `GROUPBY`, rows have no names but those in `made`.
     is_closed: bool,
     /// See [`Property::is_array`].
     arrays: BTreeSet<Bytes>,

@@ -17,7 +17,7 @@ use world::codec::{decode, encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The first version of the definition's encoding, of the format of entries, and of text analysis.
-/// It compares words and tags after Unicode's case folding, so `ß` equals `ss`.
+/// This version compares words and tags after Unicode's case folding, so `ß` equals `ss`.
 const FOLDING: u8 = 1;
 /// The version that compares words and tags in lower case, as Redis does. Entries of one version
 /// are useless in another, so an index is rebuilt to [upgrade](Definition::upgraded) it.

@@ -356,7 +356,7 @@ impl Command {
         })
     }
 
-    /// Its wall-clock time, or 0, and the command without that.
+    /// Splits a command into its wall-clock time (0 if it has none) and the rest.
     pub(crate) fn undated(self) -> (u64, Command) {
         match self {
             Command::Dated { unix_ms, command } => (unix_ms, *command),
