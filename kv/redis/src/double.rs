@@ -15,6 +15,14 @@ pub(crate) fn parse_clamped(text: &[u8]) -> Option<f64> {
     (!number.is_nan()).then_some(number)
 }
 
+/// As Redis prints a score from 7.2 on.
+pub fn score(number: f64) -> String {
+    match number == 0.0 && number.is_sign_negative() {
+        true => "-0".to_owned(),
+        false => shortest(number),
+    }
+}
+
 /// As Redis 7.0 prints a score: `%.17g`.
 pub fn text(number: f64) -> String {
     general(number, 17)

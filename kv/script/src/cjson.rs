@@ -8,18 +8,20 @@ use mlua::{Error, Lua, LuaString, Result, Table, Value};
 /// Bytes that stand behind a backslash, and what they mean.
 const ESCAPES: [&[u8; 8]; 2] = [b"\"\\/bfnrt", b"\"\\/\x08\x0c\n\r\t"];
 
+/// The settings of `encode_sparse_array`: 1 if a sparse array becomes an object and 0 if it is an
+/// error, the most positions for each element, and the positions that any array may have.
+type Sparse = [usize; 3];
+
+/// The functions that `cjson.lua` calls with its settings.
 pub(crate) fn library(lua: &Lua) -> Result<Table> {
+    let encode = |lua: &Lua, (value, depth, digits, any_number, sparse)| {
+        encode(lua, value, depth, digits, any_number, sparse)
+    };
+    let decode =
+        |lua: &Lua, (text, depth, is_strict, array)| decode(lua, text, depth, is_strict, array);
     lua.create_table_from([
-        (
-            "encode",
-            lua.create_function(|lua, (value, depth, digits, any_number)| {
-                encode(lua, value, depth, digits, any_number)
-            })?,
-        ),
-        (
-            "decode",
-            lua.create_function(|lua, (text, depth)| decode(lua, text, depth))?,
-        ),
+        ("encode", lua.create_function(encode)?),
+        ("decode", lua.create_function(decode)?),
     ])
 }
 
@@ -28,14 +30,15 @@ fn encode(
     value: Value,
     depth: Option<usize>,
     digits: Option<usize>,
-    any_number: bool,
+    any_number: Value,
+    sparse: Option<Sparse>,
 ) -> Result<LuaString> {
-    let digits = digits.unwrap_or(14).clamp(1, 14);
     let mut encoder = Encoder {
         lua,
         out: Vec::new(),
-        digits,
+        digits: digits.unwrap_or(14),
         any_number,
+        sparse: sparse.unwrap_or([0, 2, 10]),
     };
     encoder.value(&value, depth.unwrap_or(DEPTH).min(DEPTH))?;
     lua.create_string(encoder.out)
@@ -59,7 +62,9 @@ struct Encoder<'a> {
     lua: &'a Lua,
     out: Vec<u8>,
     digits: usize,
-    any_number: bool,
+    /// What becomes of NaN and the infinities: `true` writes them, and a string writes `null`.
+    any_number: Value,
+    sparse: Sparse,
 }
 
 fn cannot<T>(what: &str, why: &str) -> Result<T> {
@@ -74,9 +79,11 @@ impl Encoder<'_> {
             (Value::String(text), _) => self.string(&text.as_bytes()),
             (Value::Table(table), _) if depth > 0 => self.table(table, depth - 1)?,
             (Value::Table(_), _) => return cannot("table", "excessive nesting"),
-            (_, Some(number)) if number.is_finite() || self.any_number => self
-                .out
-                .extend(double::general(number, self.digits).bytes()),
+            (_, Some(number)) if number.is_finite() || self.any_number == Value::Boolean(true) => {
+                self.out
+                    .extend(double::general(number, self.digits).bytes())
+            }
+            (_, Some(_)) if self.any_number.is_string() => self.out.extend(b"null"),
             (_, Some(_)) => return cannot("number", "must not be NaN or Inf"),
             _ => return cannot(value.type_name(), "type not supported"),
         }
@@ -98,14 +105,22 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        match shape(table)? {
+        let is_marked = |of: Table| of.raw_get("__is_cjson_array").unwrap_or(false);
+        let [converts, ratio, safe] = self.sparse;
+        let shape = match shape(table)? {
+            _ if table.metatable().is_some_and(is_marked) => (1, Some(table.raw_len())),
+            (count, Some(len)) if ratio > 0 && len > (ratio * count).max(safe) => match converts {
+                0 => return cannot("table", "excessively sparse array"),
+                _ => (count, None),
+            },
+            shape => shape,
+        };
+        match shape {
             (0, _) => self.out.extend(b"{}"),
-            (count, Some(len)) if len > (2 * count).max(10) => {
-                return cannot("table", "excessively sparse array");
-            }
             (_, Some(len)) => {
+                self.out.push(b'[');
                 for position in 1..=len {
-                    self.out.push(if position == 1 { b'[' } else { b',' });
+                    self.out.extend((position > 1).then_some(b','));
                     self.value(&table.raw_get(position)?, depth)?;
                 }
                 self.out.push(b']');
@@ -133,12 +148,20 @@ impl Encoder<'_> {
     }
 }
 
-fn decode(lua: &Lua, text: LuaString, depth: Option<usize>) -> Result<Value> {
+fn decode(
+    lua: &Lua,
+    text: LuaString,
+    depth: Option<usize>,
+    is_strict: bool,
+    array: Option<Table>,
+) -> Result<Value> {
     let text = text.as_bytes();
     let mut decoder = Decoder {
         lua,
         len: text.len(),
         rest: &text,
+        is_strict,
+        array,
     };
     let value = decoder.value(depth.unwrap_or(DEPTH).min(DEPTH))?;
     decoder
@@ -153,6 +176,10 @@ struct Decoder<'a> {
     lua: &'a Lua,
     len: usize,
     rest: &'a [u8],
+    /// Whether numbers have only the forms of JSON.
+    is_strict: bool,
+    /// The metatable that arrays get.
+    array: Option<Table>,
 }
 
 impl Decoder<'_> {
@@ -197,9 +224,13 @@ impl Decoder<'_> {
                     .iter()
                     .take_while(|c| c.is_ascii_alphanumeric() || b"+-.".contains(c))
                     .count();
-                let number = String::from_utf8_lossy(&self.rest[..len])
-                    .parse()
-                    .map_err(|_| self.expected("value"))?;
+                let text = String::from_utf8_lossy(&self.rest[..len]);
+                let is_json = match text.strip_prefix('-').unwrap_or(&text).as_bytes() {
+                    [b'0', next, ..] => !next.is_ascii_digit(),
+                    digits => digits.first().is_some_and(u8::is_ascii_digit),
+                };
+                let number = text.parse().ok().filter(|_| is_json || !self.is_strict);
+                let number = number.ok_or_else(|| self.expected("value"))?;
                 self.rest = &self.rest[len..];
                 Ok(Value::Number(number))
             }
@@ -220,6 +251,9 @@ impl Decoder<'_> {
                 self.expect(":", "colon")?;
             }
             table.raw_set(key, self.value(depth)?)?;
+        }
+        if end == "]" && self.array.is_some() {
+            table.set_metatable(self.array.clone())?;
         }
         Ok(Value::Table(table))
     }

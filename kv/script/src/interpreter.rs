@@ -280,7 +280,16 @@ impl Interpreter {
         tables.call::<()>(&native)?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
         let (values, words) = (limits::VALUES, limits::LOOSE_WORDS);
-        let (compiler, runner) = sandbox.call((native, libraries, flags, values, words))?;
+        let cjson = lua.load(include_str!("cjson.lua")).set_name("=cjson");
+        let arguments = (
+            native,
+            libraries,
+            cjson.into_function()?,
+            flags,
+            values,
+            words,
+        );
+        let (compiler, runner) = sandbox.call(arguments)?;
         Ok(Interpreter {
             compiler,
             runner,

@@ -191,7 +191,7 @@ impl Returned<'_> {
                 ("ok", Value::String(text), _) => {
                     Reply::Simple(text.to_string_lossy().replace(['\r', '\n'], " "))
                 }
-                ("double", _, Some(number)) => Reply::Double(double::text(number)),
+                ("double", _, Some(number)) => Reply::Double(double::score(number)),
                 ("big_number", Value::String(digits), _) => Reply::Bulk(bytes(digits)),
                 ("verbatim_string", Value::Table(inner), _) => {
                     Reply::Text(inner.raw_get("string").unwrap_or_default())

@@ -1,7 +1,7 @@
 -- What scripts see. They get read-only views of these tables, never the tables themselves.
 -- Returns the function that compiles a script, and the one that runs it.
 
-local native, libraries, FLAGS, MAX_VALUES, LOOSE_WORDS = ...
+local native, libraries, make_cjson, FLAGS, MAX_VALUES, LOOSE_WORDS = ...
 
 -- Of the present run.
 local host, protocol, registry, seed, json
@@ -18,6 +18,7 @@ end
 -- What a script gets in the place of a view's metatable.
 local sealed = setmetatable({}, { __newindex = refuse, __metatable = false })
 views[sealed] = true
+getmetatable("").__metatable = sealed
 
 local function readonly(content)
   local view = setmetatable({}, { __index = content, __newindex = refuse, __metatable = sealed })
@@ -66,10 +67,13 @@ function globals.xpcall(body, handler)
   return handled(handler, pcall(body))
 end
 
+-- As in Redis, the arguments and the results together are at most 8 000.
 function globals.unpack(list, ...)
+  if type(list) ~= "table" then return unpack(list, ...) end
   local first, last = ...
-  if not (math.abs(first or 1) < 2 ^ 30 and math.abs(last or 1) < 2 ^ 30) then
-    if (first or 1) > (last or #list) then return end
+  first, last = first or 1, last or #list
+  if last - first < 0 then return end
+  if not (last - first + select("#", ...) + 2 <= 8000 and first >= -2 ^ 31 and last < 2 ^ 31 - 1) then
     error("too many results to unpack", 2)
   end
   return unpack(list, ...)
@@ -123,27 +127,16 @@ for _, library in pairs(libraries) do
   end
 end
 
-local cjson = libraries.cjson
-local encode, decode = cjson.encode, cjson.decode
-cjson.null = decode("null")
-
-function cjson.encode(value)
-  return encode(value, json.encode_max_depth, json.encode_number_precision, json.encode_invalid_numbers)
+local function own_json_settings()
+  if json == DEFAULT_JSON then json = {} end
+  return json
 end
 
-function cjson.decode(text)
-  return decode(text, json.decode_max_depth)
-end
-
-for _, setting in ipairs {
-  "decode_max_depth", "encode_invalid_numbers", "encode_keep_buffer", "encode_max_depth",
-  "encode_number_precision",
-} do
-  cjson[setting] = function(value)
-    if json == DEFAULT_JSON then json = {} end
-    json[setting] = value
-  end
-end
+-- All runs share the metatable of decoded arrays, so scripts see only a view of it.
+local ARRAY = { __is_cjson_array = true }
+ARRAY.__metatable = readonly { __is_cjson_array = true }
+local new_cjson = make_cjson(libraries.cjson, ARRAY)
+libraries.cjson = new_cjson(function() return json end, own_json_settings)
 
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,

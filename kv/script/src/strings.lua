@@ -4,7 +4,6 @@ local find = ...
 local sub, rep, concat = string.sub, string.rep, table.concat
 
 string.find = find
-getmetatable("").__metatable = false
 
 function string.rep(text, times)
   return text == "" and "" or rep(text, times)

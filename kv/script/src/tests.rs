@@ -390,3 +390,59 @@ fn short_replies_count_against_the_memory() {
 fn a_digest_is_the_sha_1_in_lower_case() {
     assert_eq!(digest(b"abc"), "a9993e364706816aba3e25717850c26c9cd0d89d");
 }
+
+/// The order of a table's keys follows from their hashes, and this one is that of Redis 7.4.
+#[test]
+fn all_bytes_of_a_long_string_are_hashed() {
+    let source = "local t, order = {}, {}
+        for n = 1, 9 do t[string.rep('x', 60) .. n .. string.rep('y', 6)] = n end
+        for _, n in pairs(t) do order[#order + 1] = n end
+        return table.concat(order)";
+    assert_eq!(eval(source).unwrap(), "746291583");
+}
+
+#[test]
+fn unpack_works_up_to_its_limit_whenever_the_hook_fires() {
+    let unpacking = |count| {
+        eval(&format!(
+            "local all = {{}} for i = 1, {count} do all[i] = i end
+            for _ = 1, 500 do select('#', unpack(all)) end return #all"
+        ))
+    };
+    assert_eq!(unpacking(7999).unwrap(), "7999");
+    assert!(unpacking(8000).unwrap().contains("too many results"));
+}
+
+#[test]
+fn the_settings_of_cjson_hold_for_one_run_and_one_instance() {
+    for (source, expected) in [
+        (
+            "cjson.encode_sparse_array(true) return cjson.encode({[99] = 1})",
+            r#"{"99":1}"#,
+        ),
+        (
+            "return {pcall(cjson.encode, {[99] = 1})}",
+            "Null Cannot serialise table: excessively sparse array",
+        ),
+        (
+            "cjson.decode_array_with_array_mt(true) return cjson.encode(cjson.decode('[[],{}]'))",
+            "[[],{}]",
+        ),
+        ("return cjson.encode(cjson.decode('[[]]'))", "[{}]"),
+        (
+            "cjson.encode_invalid_numbers('null') return cjson.encode({1/0})",
+            "[null]",
+        ),
+        (
+            "cjson.decode_invalid_numbers(false) return {(pcall(cjson.decode, 'nan'))}",
+            "Null",
+        ),
+        (
+            "local own = cjson.new() own.encode_number_precision(2) return own.encode(1/3) .. cjson.encode(1/8)",
+            "0.330.125",
+        ),
+        ("return {cjson.encode_sparse_array(nil, 3)}", "Null 3 10"),
+    ] {
+        assert_eq!(eval(source).unwrap(), expected, "{source}");
+    }
+}
