@@ -85,7 +85,7 @@ impl<'a> Path<'a> {
     /// # Errors
     /// The error names the place at which it is none.
     pub fn parse(text: &'a [u8]) -> Result<Path<'a>, Error> {
-        let path = Path::parse_with(text, WHITE_SPACE)?;
+        let path = Path::parse_with(text, true)?;
         match path.is_root() && path.is_legacy && path.text != "." {
             true => Err("JSONPath syntax error: the path has only white space".into()),
             false => Ok(path),
@@ -93,15 +93,15 @@ impl<'a> Path<'a> {
     }
 
     /// Parses a path as the log entries of feature level 5 mean it. There a tab or a line break is
-    /// part of a name, and a path of blanks is the root.
+    /// part of a name, so is a backslash that escapes nothing, and a path of blanks is the root.
     ///
     /// # Errors
     /// Returns the same errors as [`Path::parse`].
     pub fn parse_at_level_5(text: &'a [u8]) -> Result<Path<'a>, Error> {
-        Path::parse_with(text, &[' '])
+        Path::parse_with(text, false)
     }
 
-    fn parse_with(text: &'a [u8], space: &'static [char]) -> Result<Path<'a>, Error> {
+    fn parse_with(text: &'a [u8], is_strict: bool) -> Result<Path<'a>, Error> {
         if text.len() > MAX_PATH {
             return Err(format!("a path has at most {MAX_PATH} bytes").into());
         }
@@ -113,7 +113,8 @@ impl<'a> Path<'a> {
         };
         let mut parser = Parser {
             rest,
-            space,
+            space: if is_strict { WHITE_SPACE } else { &[' '] },
+            is_strict,
             depth: 0,
         };
         let segments = parser.segments(is_legacy);
@@ -177,6 +178,8 @@ struct Parser<'a> {
     rest: &'a str,
     /// What counts as white space.
     space: &'static [char],
+    /// Whether a backslash that escapes nothing is an error, outside of patterns.
+    is_strict: bool,
     depth: usize,
 }
 
@@ -233,7 +236,9 @@ impl<'a> Parser<'a> {
         } else if self.take("?") {
             return self.filter().map(Selector::Filter);
         } else if self.rest.starts_with(['"', '\'']) {
-            return self.list(",", Self::string).map(Selector::Names);
+            return self
+                .list(",", |parser| parser.string(false))
+                .map(Selector::Names);
         }
         let start = self.integer();
         if !self.take(":") {
@@ -265,8 +270,8 @@ impl<'a> Parser<'a> {
         Some(sign * digits.parse().unwrap_or(i64::MAX))
     }
 
-    /// A backslash escapes the quote, itself and [`unicode`]. Otherwise it stays, for patterns.
-    fn string(&mut self) -> Option<Cow<'a, str>> {
+    /// A backslash escapes the quote, itself and [`unicode`]. In a pattern any other one stays.
+    fn string(&mut self, is_pattern: bool) -> Option<Cow<'a, str>> {
         let quote = ['"', '\'']
             .into_iter()
             .find(|quote| self.take(quote.encode_utf8(&mut [0])))?;
@@ -276,7 +281,11 @@ impl<'a> Parser<'a> {
                 end if end == quote => break,
                 '\\' if chars.as_str().starts_with([quote, '\\']) => text.extend(chars.next()),
                 '\\' => {
-                    let (len, meant) = unicode(chars.as_str()).unwrap_or((0, '\\'));
+                    let kept = (is_pattern || !self.is_strict).then_some((0, '\\'));
+                    let Some((len, meant)) = unicode(chars.as_str()).or(kept) else {
+                        self.rest = &self.rest[self.rest.len() - chars.as_str().len() - 1..];
+                        return None;
+                    };
                     text.push(meant);
                     chars = chars.as_str()[len..].chars();
                 }
@@ -301,23 +310,25 @@ impl<'a> Parser<'a> {
         if self.take("(") {
             return self.filter().filter(|_| self.take(")"));
         }
-        let left = self.term()?;
+        let left = self.term(false)?;
         let operators = ["==", "!=", "<=", ">=", "<", ">", "=~"].into_iter();
         let mut operators =
             operators.zip([Equal, Unequal, AtMost, AtLeast, Less, Greater, Matches]);
         Some(match operators.find(|(text, _)| self.take(text)) {
-            Some((_, operator)) => Filter::Compare([left, self.term()?].into(), operator),
+            Some((_, operator)) => {
+                Filter::Compare([left, self.term(operator == Matches)?].into(), operator)
+            }
             None => Filter::Exists(left),
         })
     }
 
-    fn term(&mut self) -> Option<Term<'a>> {
+    fn term(&mut self, is_pattern: bool) -> Option<Term<'a>> {
         if self.take("@") {
             return self.segments(false).map(Term::Current);
         } else if self.take("$") {
             return self.segments(false).map(Term::Root);
         } else if self.rest.starts_with(['"', '\'']) {
-            return Some(Term::Literal(Value::String(self.string()?)));
+            return Some(Term::Literal(Value::String(self.string(is_pattern)?)));
         }
         let before = self.rest;
         let word = self.take_while(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))?;
@@ -340,5 +351,14 @@ mod tests {
         assert_eq!(count(Path::parse_at_level_5(text)), 2);
         assert!(Path::parse(b" ").is_err() && Path::parse(b".").is_ok());
         assert!(Path::parse_at_level_5(b" ").unwrap().is_root());
+    }
+
+    #[test]
+    fn an_unknown_escape_is_refused_from_level_6_on_except_in_a_pattern() {
+        for text in [br"$['a\nb']".as_slice(), br"$[?(@.a=='\d')]"] {
+            assert!(Path::parse(text).unwrap_err().0.contains(r"before '\"));
+            assert!(Path::parse_at_level_5(text).is_ok());
+        }
+        assert!(Path::parse(br"$[?(@.a=~'\d')]").is_ok());
     }
 }
