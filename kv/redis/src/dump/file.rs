@@ -238,6 +238,10 @@ pub fn put_end(out: &mut Vec<u8>, sum: u64) {
     out.extend(super::add_to_checksum(sum, &[END]).to_le_bytes());
 }
 
+/// The latest deadline of a field that Redis 7.4 and 8 load, in the year 4199. Valkey has later
+/// ones.
+const LAST_FIELD_DEADLINE: u64 = (1 << 46) - 1;
+
 /// Appends a key, from its payload as `DUMP` writes it here. Returns whether the dialect holds all
 /// of it. Otherwise its fields have lost their deadlines. A [disputed](is_disputed) one is written
 /// for the newest servers, unless the dialect is that of Redis 7.0.
@@ -257,12 +261,17 @@ pub fn put_key(
         (Content::TimedHash(pairs, deadlines), Dialect::Valkey) => {
             collections::write_timed_for_valkey(&pairs, &deadlines)
         }
+        (Content::TimedHash(pairs, mut deadlines), _) if is_same => {
+            (deadlines.iter_mut()).for_each(|(_, at)| *at = LAST_FIELD_DEADLINE.min(*at));
+            collections::write(&Content::TimedHash(pairs, deadlines), BackLength::Padded)
+        }
         (Content::TimedHash(pairs, _), _) => {
             collections::write(&Content::Hash(pairs), BackLength::Padded)
         }
         (stream, _) => collections::write(&stream, BackLength::Tight),
     };
-    let converted = (!is_same || is_tight).then(|| read_collection(payload, usize::MAX));
+    let converted =
+        (has_deadlines(payload) || is_tight).then(|| read_collection(payload, usize::MAX));
     let converted = converted.transpose()?.map(convert);
     let own = &payload[..payload.len().saturating_sub(10)];
     let (kind, value) = converted
