@@ -1,25 +1,28 @@
 """What indexes and searches cost on the proxy port of the leader of one group.
 
-Starts a cluster, and prints figures. Needs redis-py, and Linux for the figures of memory.
+Starts a cluster, and prints figures. Needs Linux, redis-py, numpy and faiss-cpu.
 """
 
 import argparse
+import os
 import random
-import struct
 import tempfile
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from itertools import accumulate
 from pathlib import Path
 from statistics import median
 
+import faiss
+import numpy
 from redis import Redis
 from redis.exceptions import ResponseError
 from up import Cluster
 
-MEMORY = "256M"
 SIZES = {"few": 10_000, "many": 1_000_000}
-VECTORS, DIMENSIONS = 20_000, 384
+DOCUMENTS, DIMENSIONS = 100_000, 768
+COMMON = ["what", "when", "which", "from", "have", "where", "used", "about"]
 
 
 def took_ms(redis: Redis, *words: object) -> float:
@@ -90,33 +93,117 @@ def tags(redis: Redis, cluster: Cluster) -> None:
     beside(redis, "ft.search many * sortby rank desc timeout 60000")
 
 
-def vectors(redis: Redis, _: Cluster) -> None:
-    def vector() -> bytes:
-        return struct.pack(f"{DIMENSIONS}f", *(random.random() - 0.5 for _ in range(DIMENSIONS)))
+def processor_ms(cluster: Cluster) -> float:
+    """The processor time that all servers have used."""
+    each = (Path(f"/proc/{pid}/stat").read_text().rsplit(")")[-1].split()[11:13] for pid in cluster.pids.values())
+    return sum(int(ticks) for both in each for ticks in both) * 1000 / os.sysconf("SC_CLK_TCK")
+
+
+def await_rest(cluster: Cluster) -> None:
+    """Waits until the servers have indexed and compacted what was written."""
+    before = -1000.0
+    while processor_ms(cluster) - before > 100:
+        before = processor_ms(cluster)
+        time.sleep(2)
+
+
+def report(redis: Redis, cluster: Cluster, what: str, searches: list[list[object]]) -> None:
+    before = processor_ms(cluster)
+    times = [took_ms(redis, *words) for words in searches]
+    print(f"{what}: {(processor_ms(cluster) - before) / len(times):.1f} ms of processor, {median(times):.1f} ms")
+
+
+def writers(redis: Redis, write: Callable[[int], list[object]], search: list[object]) -> None:
+    """Four clients replace documents, alone and beside one that repeats a search."""
+
+    def repeat(command: Callable[[], list[object]], end: float) -> int:
+        count = 0
+        while time.monotonic() < end:
+            redis.execute_command(*command())
+            count += 1
+        return count
+
+    counts = [0, 0]
+    with ThreadPoolExecutor(5) as pool:
+        for searchers in (0, 1, 1, 0):
+            end = time.monotonic() + 3
+            others = [pool.submit(repeat, lambda: search, end) for _ in range(searchers)]
+            own = [pool.submit(repeat, lambda: write(random.randrange(DOCUMENTS)), end) for _ in range(4)]
+            counts[searchers] += sum(one.result() for one in own)
+            for other in others:
+                other.result()
+    print(f"four writers: {counts[0] / 6:.0f} a second, and {counts[1] / counts[0]:.2f} of that beside a searcher")
+
+
+def texts(redis: Redis, cluster: Cluster) -> None:
+    """Each text has four of the common words, and thirty of 50 000 others with Zipf's distribution."""
+    others, weights = [f"w{n}" for n in range(50_000)], list(accumulate(1 / (10 + n) for n in range(50_000)))
+
+    def write(n: int) -> list[object]:
+        words = random.sample(COMMON, 4) + random.choices(others, cum_weights=weights, k=30)
+        return ["hset", f"text:{n}", "body", " ".join(words), "at", time.time()]
+
+    create(redis, "text", "body text at numeric sortable")
+    store(redis, range(DOCUMENTS), write)
+    await_rest(cluster)
+    searches: dict[str, list[object]] = {
+        "a word of half the texts": ["ft.search", "text", COMMON[0]],
+        "any of eight such words": ["ft.search", "text", "|".join(COMMON)],
+        "the count of all": ["ft.search", "text", "*", "limit", 0, 0],
+        "the newest ten": ["ft.search", "text", "*", "sortby", "at", "desc"],
+        "the same as an aggregation": ["ft.aggregate", "text", "*", "load", "*", "sortby", 2, "@at", "desc"],
+    }
+    for what, words in searches.items():
+        report(redis, cluster, what, [words] * 50)
+    writers(redis, write, searches["a word of half the texts"])
+
+
+def vectors(redis: Redis, cluster: Cluster) -> None:
+    """The numbers are normally distributed. The results have to be those of faiss's exact search."""
+    drawn = numpy.random.default_rng().standard_normal((DOCUMENTS + 50, DIMENSIONS), dtype=numpy.float32)
+    faiss.normalize_L2(drawn)
+    stored, probes = drawn[:DOCUMENTS], drawn[DOCUMENTS:]
+
+    def write(n: int) -> list[object]:
+        return ["hset", f"near:{n}", "user", f"u{n % 100}", "v", stored[n].tobytes()]
+
+    def search(among: str, probe: bytes) -> list[object]:
+        options = ["nocontent", "sortby", "d", "dialect", 2, "params", 2, "v", probe]
+        return ["ft.search", "near", f"{among}=>[KNN 10 @v $v AS d]", *options]
 
     create(redis, "near", f"user tag v vector flat 6 type float32 dim {DIMENSIONS} distance_metric cosine")
-    store(redis, range(VECTORS), lambda n: ["hset", f"near:{n}", "user", f"u{n % 100}", "v", vector()])
-    time.sleep(5)
+    store(redis, range(DOCUMENTS), write)
+    await_rest(cluster)
     for among in ("*", "@user:{u7}"):
-        query = ["ft.search", "near", f"{among}=>[KNN 10 @v $v AS d]", "return", 1, "d", "dialect", 2, "params", 2, "v"]
-        times = [took_ms(redis, *query, vector()) for _ in range(50)]
-        print(f"the ten nearest of {VECTORS}, among {among}: {median(times):.1f} ms")
+        report(redis, cluster, f"the ten nearest among {among}", [search(among, probe.tobytes()) for probe in probes])
+    faiss.omp_set_num_threads(1)
+    flat = faiss.IndexFlatIP(DIMENSIONS)
+    flat.add(stored)
+    began = time.process_time()
+    expected = [flat.search(probe.reshape(1, -1), 10)[1][0] for probe in probes]
+    print(f"faiss: {1000 * (time.process_time() - began) / len(probes):.1f} ms of processor")
+    for probe, numbers in zip(probes, expected, strict=True):
+        reply = redis.execute_command(*search("*", probe.tobytes()))
+        keys = [result[b"id"] for result in reply[b"results"]] if isinstance(reply, dict) else reply[1:]
+        assert set(keys) == {b"near:%d" % number for number in numbers}
+    writers(redis, write, search("*", probes[0].tobytes()))
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (vectors, tags)}
+    parts = {part.__name__: part for part in (texts, vectors, tags)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kvctl", default="target/release/kvctl", type=Path)
     parser.add_argument("--port", default=17000, type=int, help="as of `kvctl up`")
     parser.add_argument("--only", nargs="+", choices=parts, default=list(parts))
+    parser.add_argument("--memory", default="1G", help="of each server")
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(args.kvctl.resolve(), args.port, directory, groups=1, flags=["--memory", MEMORY])
-        try:
-            for name in args.only:
+    for name in args.only:
+        with tempfile.TemporaryDirectory() as directory:
+            cluster = Cluster(args.kvctl.resolve(), args.port, directory, groups=1, flags=["--memory", args.memory])
+            try:
                 parts[name](Redis("127.0.0.1", args.port + 2010 + cluster.leader(1), socket_timeout=None), cluster)
-        finally:
-            cluster.stop()
+            finally:
+                cluster.stop()
 
 
 if __name__ == "__main__":

@@ -131,11 +131,18 @@ pub const NEAR_READS: u32 = 6;
 pub const POP_RETURNS: u32 = 6;
 /// Leaders know numbered polls of their queues, jobs with ages, and waits for a time of day.
 pub const REFINED_WAITS: u32 = 6;
+/// `XREAD` and `XREADGROUP` have the errors of Redis 7.2, also when a stream goes during a wait.
+pub const REWORDED_STREAM_ERRORS: u32 = 6;
 /// `GETEX` with the deadline that its key has is a change, and is announced as one.
 pub const REPEATED_DEADLINES: u32 = 6;
+/// Leaders send the rows of an aggregation in parts, for a cursor.
+pub const SEARCH_CURSORS: u32 = 6;
 /// The cursors of `HSCAN`, `SSCAN` and `ZSCAN` fit a signed integer of 32 bits.
 pub const SHORT_CURSORS: u32 = 6;
-/// In JSON paths, tabs and line breaks are white space, and white space alone is no path.
+/// A score is printed with the fewest digits that mean it, as in Redis from 7.2 on.
+pub const SHORTEST_SCORES: u32 = 6;
+/// In JSON paths, tabs and line breaks are white space, white space alone is no path, and an
+/// unknown escape is an error.
 pub const SPACED_PATHS: u32 = 6;
 /// The new owner of a shard has several requests for rows under way.
 pub const STREAMED_MOVES: u32 = 6;

@@ -7,6 +7,7 @@
 
 use crate::arguments::Arguments;
 use crate::columns::{Column, DEFAULT_PAGE_SIZE, MAX_COLUMNS, Names, Source, bare, limit, paths};
+use crate::cursor::CursorOptions;
 use crate::document::{Rank, Row};
 use crate::expression::{Expression, Property};
 use crate::grouping::{Grouping, Groups, Reducer};
@@ -28,6 +29,8 @@ pub(crate) struct Pipeline {
     /// The columns of `LOAD`, until [`Pipeline::resolve`] moves them into the request.
     loaded: Vec<Column>,
     steps: Vec<Step>,
+    /// The option `WITHCURSOR`.
+    pub(crate) cursor: Option<CursorOptions>,
 }
 
 #[derive(Debug)]
@@ -54,6 +57,7 @@ impl Pipeline {
     pub(crate) fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match option {
             "ADDSCORES" => self.adds_scores = true,
+            "WITHCURSOR" => self.cursor = Some(CursorOptions::parse(args)?),
             "LOAD" if self.is_grouped() => return fail("LOAD must come before GROUPBY"),
             "LOAD" if args.takes("*") => self.loaded.push(Column {
                 name: Bytes::new(),
@@ -145,6 +149,9 @@ impl Pipeline {
         let mut scope = Scope::default();
         for mut column in std::mem::take(&mut self.loaded) {
             names.resolve(&mut column);
+            if !returns_arrays {
+                names.prefer_entry(&mut column);
+            }
             if returns_arrays && matches!(column.source, Source::Path(_)) {
                 scope.arrays.insert(column.name.clone());
             }
@@ -183,6 +190,56 @@ impl Pipeline {
         self.steps.split_at(leading.count())
     }
 
+    /// The `SORTBY` and `LIMIT` that follow the leading steps on single rows, if any do.
+    fn first_arrange(&self) -> Option<&Arrange> {
+        match self.split().1.first()? {
+            Step::Arrange(arrange) => Some(arrange),
+            _ => None,
+        }
+    }
+
+    /// How many of its matches a leader has to keep, by their [rank](Pipeline::rank).
+    pub(crate) fn kept(&self) -> usize {
+        (self.first_arrange()).map_or(usize::MAX, |arrange| arrange.offset + arrange.count)
+    }
+
+    /// The names to sort by and whether each descends, if the pipeline begins by sorting or
+    /// limiting.
+    pub(crate) fn leading_order(&self) -> Option<Vec<(&Bytes, bool)>> {
+        let arrange = self.first_arrange().filter(|_| self.split().0.is_empty())?;
+        Some((arrange.by.iter().map(|(by, down)| (&by.name, *down))).collect())
+    }
+
+    /// The names of the properties that [`Pipeline::rank`] reads. `None`: all matches are kept.
+    pub(crate) fn ranked_by(&mut self) -> Option<Vec<Bytes>> {
+        let mut names = Vec::new();
+        for step in &mut self.steps {
+            match step {
+                Step::Filter(expression) | Step::Apply(expression, _) => {
+                    names.extend(expression.properties().iter().map(|of| of.name.clone()));
+                }
+                Step::Arrange(arrange) => {
+                    names.extend(arrange.by.iter().map(|(by, _)| by.name.clone()));
+                    return Some(names);
+                }
+                Step::Group(_) => break,
+            }
+        }
+        None
+    }
+
+    /// The rank that a match will have when the first phase sorts its rows.
+    pub(crate) fn rank(&self, row: &Row) -> Rank {
+        let Some(arrange) = self.first_arrange() else {
+            return Rank::Last;
+        };
+        match per_row(self.split().0, Cow::Borrowed(row), &mut { MAX_APPLIED }) {
+            Ok(Some(row)) => arrange.rank(&row),
+            Ok(None) => Rank::Dropped,
+            Err(_) => Rank::Failing,
+        }
+    }
+
     /// Executes the first phase on the matches of one leader, and returns its partial result.
     pub(crate) fn begin<'a>(&self, hits: impl Iterator<Item = &'a Hit>) -> CommandResult<Vec<Hit>> {
         let ((leading, rest), mut room) = (self.split(), MAX_APPLIED);
@@ -204,7 +261,7 @@ impl Pipeline {
         };
         // Only the coordinator can skip the offset, because any leader may have the rows before it.
         if let Some(Step::Arrange(arrange)) = rest.first() {
-            kept.sort_by_cached_key(|(_, row)| arrange.ranks(row));
+            kept.sort_by_cached_key(|(_, row)| arrange.rank(row));
             kept.truncate(arrange.offset + arrange.count);
         }
         let each = kept.into_iter().map(|(hit, row)| Hit {
@@ -229,7 +286,7 @@ impl Pipeline {
                     }
                 }
                 Step::Arrange(arrange) => {
-                    rows.sort_by_cached_key(|row| arrange.ranks(row));
+                    rows.sort_by_cached_key(|row| arrange.rank(row));
                     rows = (rows.into_iter().skip(arrange.offset).take(arrange.count)).collect();
                 }
                 Step::Group(grouping) => {
@@ -325,9 +382,12 @@ fn names<'a>(args: &mut Arguments<'a>, option: &str) -> CommandResult<&'a [Bytes
 }
 
 impl Arrange {
-    fn ranks(&self, row: &Row) -> Vec<Rank> {
-        let each = self.by.iter();
-        each.map(|(by, down)| Rank::of(by.of(row).as_ref(), *down))
-            .collect()
+    fn rank(&self, row: &Row) -> Rank {
+        let rank = |(by, down): &(Property, bool)| Rank::of(by.of(row).as_ref(), *down);
+        match &self.by[..] {
+            [] => Rank::Last,
+            [only] => rank(only),
+            several => Rank::Each(several.iter().map(rank).collect()),
+        }
     }
 }

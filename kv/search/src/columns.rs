@@ -2,7 +2,7 @@
 //! parsers of both search commands use this for `RETURN`, `LOAD`, `SORTBY` and `LIMIT`.
 
 use crate::arguments::Arguments;
-use crate::definition::{Definition, Flag, Type};
+use crate::definition::{Definition, Field, Flag, Type};
 use crate::{CommandResult, MAX_RESULTS, fail, shown};
 use bytes::Bytes;
 use kv_redis::Kind;
@@ -91,6 +91,33 @@ impl Names<'_> {
         } else if path == "__key" {
             column.source = Source::Key;
         }
+    }
+
+    /// Takes a number that a pipeline loads from the entry, so that the document need not be read.
+    /// A JSON path may lead to an array, of which the entry has only the first number. As in Redis,
+    /// that stands for the array if the field is `SORTABLE`.
+    pub(crate) fn prefer_entry(&self, column: &mut Column) {
+        let is_same = |field: &Field| {
+            matches!(&column.source, Source::Path(path) if *path == field.path)
+                && field.field_type == Type::Numeric
+                && (self.0.kind == Kind::Hash || field.has(Flag::Sortable))
+        };
+        if let Some(number) = self.0.fields.iter().position(is_same) {
+            column.source = Source::Field(number);
+        }
+    }
+
+    /// Whether the value of this name may depend on more than a document's entry.
+    pub(crate) fn needs_document(&self, name: &Bytes) -> bool {
+        let has_all = self.1.iter().any(|of| of.source == Source::Document);
+        let mut named = self.1.iter().filter(|of| of.name == name).peekable();
+        has_all && named.peek().is_none()
+            || named.any(|column| match column.source {
+                Source::Path(_) | Source::First(_) | Source::Document => true,
+                Source::Field(number) if self.0.fields[number].field_type == Type::Numeric => false,
+                Source::Field(_) | Source::Key => has_all,
+                Source::Score | Source::Distance(_) => false,
+            })
     }
 
     /// Like [`Names::need`] for a value that groups are made by. The entry has only the first

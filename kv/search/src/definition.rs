@@ -208,6 +208,12 @@ impl Definition {
         })
     }
 
+    /// Whether `SCORER BM25` has its own formula. Servers of 0.5.0 compute `BM25STD` for it, and
+    /// all groups have to score alike.
+    pub(crate) fn has_legacy_scorer(&self) -> bool {
+        self.version != FOLDING
+    }
+
     /// Computes the id of an encoded definition.
     pub fn id(encoded: &[u8]) -> IndexId {
         xxh3_64(encoded)

@@ -181,10 +181,16 @@ impl Value {
 /// The sort key of a hit. Smaller ranks come first, and the documents' keys break ties.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
+    /// A step of the pipeline fails on the hit, which is kept so that the search fails.
+    Failing,
     Up(Value),
     Down(Reverse<Value>),
     /// The hit has no value to be sorted by, so it comes last in both directions.
     Last,
+    /// One rank for each of several properties.
+    Each(Vec<Rank>),
+    /// A filter of the pipeline drops the hit.
+    Dropped,
 }
 
 impl Rank {
@@ -244,6 +250,15 @@ pub(crate) fn ordered(number: f64) -> u64 {
         bits if number < 0.0 => !bits,
         bits => bits | 1 << 63,
     }
+}
+
+/// The reverse of [`ordered`].
+pub(crate) fn unordered(bits: u64) -> f64 {
+    f64::from_bits(if bits >> 63 == 1 {
+        bits ^ 1 << 63
+    } else {
+        !bits
+    })
 }
 
 impl Row {

@@ -12,14 +12,11 @@ use crate::entry::{Entry, Section};
 use crate::messages::{Counts, Hit, MAX_ANSWER};
 use crate::query::Node;
 use crate::request::{Output, Page, Request};
+use crate::score::TermScorer;
 use crate::{CommandResult, TOO_LARGE_UNIT, fail, text};
 use bytes::Bytes;
 use kv_redis::double;
 
-/// The BM25 parameter for how quickly repetitions of a term stop adding to the score.
-const K1: f64 = 1.2;
-/// The BM25 parameter for how much the length of a document lowers its score.
-const B: f64 = 0.75;
 /// The most bytes of one result: the largest JSON document, and a little more.
 const MAX_ROW: usize = MAX_ANSWER + (256 << 10);
 
@@ -27,7 +24,7 @@ const MAX_ROW: usize = MAX_ANSWER + (256 << 10);
 pub enum Verdict {
     /// The document does not match.
     Miss,
-    /// The document matches.
+    /// The document matches. The hit may be [partial](crate::Matches::partial).
     Hit(Hit),
     /// The document matches, but the entry lacks some of its values. The caller has to fetch the
     /// document, and judge it again.
@@ -75,6 +72,7 @@ impl Request {
             _ => judge.score(&self.query.filter, counts) * self.definition.score,
         };
         let (document, mut row) = (document.map(Document::open), Row::default());
+        let mut partial = None;
         // A search that only counts its matches needs no values.
         for column in self.columns.iter().filter(|_| self.hits_per_group() > 0) {
             let value = match (&column.source, &document) {
@@ -89,13 +87,23 @@ impl Request {
                     Some(value) => value,
                     None => return Ok(Verdict::NeedsDocument),
                 },
+                (_, None) if self.defers_loading => {
+                    partial = Some(version);
+                    None
+                }
                 (_, None) => return Ok(Verdict::NeedsDocument),
                 (_, Some(document)) => {
                     self.read(column, document, &mut row)?;
                     None
                 }
             };
-            row.add(&column.name, value);
+            match (value, &column.source) {
+                // `LOAD *` has added the number as text, which would sort otherwise.
+                (Some(number @ Value::Number(_)), Source::Field(_)) => {
+                    row.set(&column.name, number)
+                }
+                (value, _) => row.add(&column.name, value),
+            }
         }
         Ok(Verdict::Hit(Hit {
             key: Bytes::copy_from_slice(key),
@@ -103,6 +111,7 @@ impl Request {
             score,
             distance: rank,
             row,
+            partial,
         }))
     }
 
@@ -199,7 +208,7 @@ impl<'a> Judge<'a> {
                 (self.texts(fields)).any(|(section, ..)| section.has_phrase(words))
             }
             Node::Like(fields, pattern) => self.texts(fields).any(|(section, ..)| {
-                (section.terms()).any(|(word, _)| is_word(word) && pattern.matches(word))
+                (section.terms()).any(|(word, _)| !text::is_stem(word) && pattern.matches(word))
             }),
             Node::Tags(field, exact, patterns) => terms(field).any(|(tag, _)| {
                 exact.binary_search_by(|wanted| wanted[..].cmp(tag)).is_ok()
@@ -252,23 +261,13 @@ impl<'a> Judge<'a> {
         })))
     }
 
-    /// The BM25 score of a term. `occurs` is its weighted frequency in this document, and
-    /// `documents` is the number of documents that contain it.
-    fn bm25(&self, occurs: f64, documents: u64, counts: &Counts) -> f64 {
-        let (total, with_term) = (counts.documents.max(1) as f64, documents.max(1) as f64);
-        let rarity = (1.0 + (total.max(with_term) - with_term + 0.5) / (with_term + 0.5)).ln();
-        let length = self.entry.words() as f64 * total / counts.words.max(1) as f64;
-        rarity * occurs * (K1 + 1.0) / (occurs + K1 * (1.0 - B + B * length))
-    }
-
     /// The score of a node that matches the document.
     fn score(&self, node: &Node, counts: &Counts) -> f64 {
         let of_word = |fields: &[usize], word: usize| {
             let term = &self.request.query.words[word];
             let each = (self.texts(fields))
                 .filter_map(|(section, weight, _)| Some(weight * section.find(term)?.1 as f64));
-            let documents = counts.with_word.get(word).copied().unwrap_or(0);
-            self.bm25(each.sum(), documents, counts)
+            TermScorer::of_word(self.request, counts, word).score(each.sum(), self.entry.words())
         };
         match node {
             Node::And(children) | Node::Or(children) => {
@@ -281,22 +280,15 @@ impl<'a> Judge<'a> {
             Node::Phrase(fields, words, first) => {
                 (0..words.len()).map(|n| of_word(fields, first + n)).sum()
             }
-            // The words that a pattern matches have not been counted. They are scored as one common
-            // word, which half of all documents contain.
             Node::Like(fields, pattern) => {
                 let each = self.texts(fields).flat_map(|(section, weight, _)| {
                     let matched =
-                        (section.terms()).filter(|(w, _)| is_word(w) && pattern.matches(w));
+                        (section.terms()).filter(|(w, _)| !text::is_stem(w) && pattern.matches(w));
                     matched.map(move |(_, count)| weight * count as f64)
                 });
-                self.bm25(each.sum(), counts.documents / 2, counts)
+                TermScorer::of_pattern(self.request, counts).score(each.sum(), self.entry.words())
             }
             _ => 0.0,
         }
     }
-}
-
-/// Whether a term is a word as it was written, rather than a stem.
-fn is_word(term: &[u8]) -> bool {
-    term.first() != Some(&text::STEM)
 }

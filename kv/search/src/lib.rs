@@ -27,6 +27,9 @@
 //! meanwhile, which keeps its [`Matches`] current. It answers with a *summary*: the number of its
 //! matches, and the best of them.
 //!
+//! A leader that has the memory keeps a packed copy of the entries, the index [cache]. It counts
+//! and ranks the matches on that, so only the best ones are read and judged.
+//!
 //! Groups answer at different times, so the coordinator repeats this *search pass* until no group's
 //! result has changed. The merged result was then true at a single point in time: see
 //! [`ScatterGather`]. If writes keep changing a result, the leaders briefly delay new writers. A
@@ -50,7 +53,9 @@
 
 mod aggregate;
 mod arguments;
+pub mod cache;
 mod columns;
+pub mod cursor;
 mod definition;
 mod document;
 mod entry;
@@ -67,6 +72,7 @@ mod query;
 mod reply;
 mod request;
 mod scatter_gather;
+mod score;
 #[cfg(test)]
 mod tests;
 mod text;

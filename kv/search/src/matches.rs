@@ -9,11 +9,13 @@
 //! which a key expires.
 
 use crate::CommandResult;
+use crate::cache::Counted;
 use crate::document::{Rank, Value};
 use crate::messages::{Hit, Summary};
 use crate::request::{Output, Request};
 use bytes::Bytes;
 use kv_redis::{Deadline, Now};
+use kv_thresholds::Threshold;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -21,8 +23,6 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// Deadlines that are further away than this are not tracked, because no search lasts that long.
 const HORIZON_MS: u64 = 300_000;
-/// How many hits are kept beyond those that the group reports, in addition to a quarter of those.
-const SPARE: usize = 16;
 
 impl Request {
     /// The rank by which the best hits are chosen: the distance in a search for the nearest
@@ -31,6 +31,14 @@ impl Request {
         match hit.distance {
             Some(distance) => Rank::Up(Value::Number(distance)),
             None => self.rank_on_page(hit),
+        }
+    }
+
+    /// Like [`Request::rank`] for a hit that has not entered the pipeline yet.
+    fn rank_in_group(&self, hit: &Hit) -> Rank {
+        match &self.output {
+            Output::Rows(pipeline) if hit.distance.is_none() => pipeline.rank(&hit.row),
+            _ => self.rank(hit),
         }
     }
 
@@ -47,21 +55,23 @@ impl Request {
 
 /// The matches of a search in one group: the best in full, and the others as hashes of their keys.
 pub struct Matches {
-    request: Arc<Request>,
+    pub(crate) request: Arc<Request>,
     /// The best hits, sorted by rank and key.
     best: BTreeMap<(Rank, Bytes), Hit>,
     /// The rank of each key in `best`, by which its hit is found there.
     ranks: HashMap<Bytes, Rank>,
-    /// The position of the hit that was last evicted from `best`. All matches before it are in
-    /// `best`, and none from it on. `None` means that none was evicted.
+    /// All matches before this position are in `best`, and none from it on. It is usually that of
+    /// the hit that was last evicted. `None` means that `best` has all matches.
     cutoff: Option<(Rank, Bytes)>,
-    /// A 96-bit hash of each match's key, for the total. It stays empty in a search for the nearest
+    /// The matches that were counted from the index cache, and have not been put in since.
+    counted: Counted,
+    /// A 96-bit hash of each other match's key. It stays empty in a search for the nearest
     /// neighbours, which counts only the best.
     key_hashes: HashSet<[u32; 3]>,
     seed: u64,
     /// The matches that expire before `horizon`, with their deadlines.
     expiring: BTreeMap<Bytes, Deadline>,
-    horizon: Now,
+    pub(crate) horizon: Now,
     /// The bytes of the hits in `best`.
     bytes: usize,
 }
@@ -75,6 +85,7 @@ impl Matches {
             best: BTreeMap::new(),
             ranks: HashMap::new(),
             cutoff: None,
+            counted: Counted::default(),
             key_hashes: HashSet::new(),
             seed,
             expiring: BTreeMap::new(),
@@ -86,11 +97,25 @@ impl Matches {
         }
     }
 
+    /// How many of the best hits are kept: those that the group reports, and some spares.
+    pub(crate) fn capacity(&self) -> usize {
+        match self.request.hits_per_group() {
+            0 => 0,
+            reported => reported.saturating_add(reported / 4 + Threshold::SpareHits.get()),
+        }
+    }
+
+    /// Takes in matches that will not be put in. None of them comes before `cutoff`.
+    pub(crate) fn begin_with(&mut self, counted: Counted, cutoff: Option<(Rank, Bytes)>) {
+        (self.counted, self.cutoff) = (counted, cutoff);
+    }
+
     /// Records the current state of a key: its hit and its deadline, or `None` if it does not
     /// match. Returns whether the summary may have changed.
     pub fn put(&mut self, key: &[u8], hit: Option<(Hit, Option<Deadline>)>) -> bool {
         let (counts_all, is_hit) = (self.request.query.nearest.is_none(), hit.is_some());
-        let is_recounted = counts_all && (is_hit || !self.key_hashes.is_empty()) && {
+        let was_counted = self.counted.remove(key);
+        let is_rehashed = counts_all && (is_hit || !self.key_hashes.is_empty()) && {
             let hash = xxh3_128_with_seed(key, self.seed);
             let hash = [0, 32, 64].map(|shift| (hash >> shift) as u32);
             match is_hit {
@@ -98,6 +123,7 @@ impl Matches {
                 false => self.key_hashes.remove(&hash),
             }
         };
+        let is_recounted = is_rehashed != was_counted;
         self.expiring.remove(key);
         let before = self.remove_from_best(key);
         let Some((hit, deadline)) = hit else {
@@ -125,17 +151,15 @@ impl Matches {
     /// Adds a hit to the best ones, and evicts the worst if they are too many. Returns `false` if
     /// the hit ranks too low to be added.
     fn add_to_best(&mut self, hit: Hit) -> bool {
-        let (reported, place) = (
-            self.request.hits_per_group(),
-            (self.request.rank(&hit), hit.key.clone()),
-        );
-        if reported == 0 || self.cutoff.as_ref().is_some_and(|floor| place >= *floor) {
+        let (capacity, rank) = (self.capacity(), self.request.rank_in_group(&hit));
+        let place = (rank, hit.key.clone());
+        if capacity == 0 || self.cutoff.as_ref().is_some_and(|floor| place >= *floor) {
             return false;
         }
         self.bytes += hit.size();
         self.ranks.insert(place.1.clone(), place.0.clone());
         self.best.insert(place, hit);
-        if self.best.len() > reported.saturating_add(reported / 4 + SPARE)
+        if self.best.len() > capacity
             && let Some(last) = self.best.keys().next_back().cloned()
         {
             self.remove_from_best(&last.1);
@@ -171,6 +195,16 @@ impl Matches {
             || now.unix_ms > self.horizon.unix_ms
     }
 
+    /// The keys and versions of the best hits that are *partial*: they lack the values that a
+    /// pipeline loads. Those have to be judged again, with their documents.
+    pub fn partial(&self) -> impl Iterator<Item = (&Bytes, u64)> {
+        let best = self
+            .best
+            .values()
+            .take_while(|_| self.request.defers_loading);
+        best.filter_map(|hit| Some((&hit.key, hit.partial?)))
+    }
+
     /// The keys of the best hits, if the search asks for the first page and shows their documents.
     /// The leader sends these documents unasked, which can save a search pass.
     pub fn first_page(&self) -> Vec<Bytes> {
@@ -190,15 +224,24 @@ impl Matches {
     /// # Errors
     /// Fails if an expression of the pipeline does, on some match.
     pub fn summary(&self) -> CommandResult<Summary> {
-        let best = self.best.values().take(self.request.hits_per_group());
-        let hits: Vec<Hit> = match &self.request.output {
-            Output::Rows(pipeline) if self.request.query.nearest.is_none() => {
-                pipeline.begin(best)?
-            }
-            _ => best.cloned().collect(),
+        let hits = match self.request.cursor() {
+            Some(_) => Vec::new(),
+            None => self.hits()?,
         };
-        let total = self.key_hashes.len() as u64;
+        let total = (self.counted.len() + self.key_hashes.len()) as u64;
         Ok(Summary { total, hits })
+    }
+
+    /// The best hits, or what the start of a pipeline makes of them.
+    ///
+    /// # Errors
+    /// Like [`Matches::summary`].
+    pub fn hits(&self) -> CommandResult<Vec<Hit>> {
+        let best = self.best.values().take(self.request.hits_per_group());
+        match &self.request.output {
+            Output::Rows(pipeline) if self.request.query.nearest.is_none() => pipeline.begin(best),
+            _ => Ok(best.cloned().collect()),
+        }
     }
 
     /// The approximate bytes of the matches in memory.

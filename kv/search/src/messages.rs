@@ -48,6 +48,9 @@ pub enum Task {
     /// Like [`Task::Status`], for an index that is to replace the one with this id. It is refused
     /// if the group lacks the space for both. Level 6.
     Replace(IndexId),
+    /// Send further rows of the search with this id, which has a cursor. Each version of a result
+    /// comes with the number of its rows that the coordinator has. Level 6.
+    Rows(u64, Vec<(ResultVersion, usize)>),
 }
 
 /// A search pass. Each pass has the whole search, so a leader that does not know the search,
@@ -98,6 +101,18 @@ pub enum IndexReply {
     Refused(String),
     /// The reply to [`Task::End`].
     Ended,
+    /// The reply to [`Task::Rows`]. `None`: the leader has none of those results.
+    Rows(Option<Rows>),
+}
+
+/// Some rows of a group's result. The [`Summary`] of a search with a cursor has none, because they
+/// may be too many for one answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Rows {
+    pub version: ResultVersion,
+    pub hits: Vec<Hit>,
+    /// Whether no rows follow.
+    pub is_last: bool,
 }
 
 /// The size and the backfill progress of an index, summed over some shards.
@@ -223,11 +238,14 @@ pub struct Hit {
     pub(crate) distance: Option<f64>,
     /// The values of the request's columns, such as the one to sort by.
     pub(crate) row: Row,
+    /// The version of the key, if `row` still lacks the values that are read from the document.
+    #[serde(skip)]
+    pub(crate) partial: Option<u64>,
 }
 
 impl Hit {
     /// The approximate bytes of the hit in memory.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         size_of::<Hit>() + self.key.len() + self.row.size()
     }
 }

@@ -7,6 +7,7 @@
 
 use crate::CommandResult;
 use crate::columns::Source;
+use crate::cursor::{Cursor, CursorOptions};
 use crate::document::{Row, Value, print};
 use crate::messages::Hit;
 use crate::request::{Output, Page, Request};
@@ -23,53 +24,79 @@ pub(crate) fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Reply)>) -> Repl
     Reply::Map(pairs.map(|(name, value)| (word(name), value)).collect())
 }
 
+/// The named parts of one result.
+type Parts = Vec<(&'static str, Reply)>;
+
 impl ScatterGather {
     /// Builds the client's reply. Call it after [`ScatterGather::add_pass`] has returned `true`.
-    pub fn reply(self, protocol: Protocol) -> Reply {
-        reply(&self.request.clone(), self, protocol).unwrap_or_else(|error| error)
+    pub fn reply(mut self, protocol: Protocol) -> Reply {
+        let request = self.request.clone();
+        let Output::Page(page) = &request.output else {
+            let rows = self.into_rows();
+            return rows.map_or_else(
+                |error| error,
+                |(total, rows)| of_rows(total, rows, protocol),
+            );
+        };
+        // `FT.SEARCH`. The hits are sorted already, and cut to the *page* that `LIMIT` selects.
+        let result = |hit: Hit| {
+            // `.0` is the key's version. Nothing is loaded if the reply needs no document.
+            let loaded = self.loaded.remove(&hit.key).unwrap_or_default().1;
+            let mut parts = vec![("id", Reply::Bulk(hit.key.clone()))];
+            parts.extend((page.has_scores).then(|| ("score", Reply::Double(print(hit.score)))));
+            if !page.has_no_content() {
+                let row = shown(&request, page, hit, loaded);
+                parts.push(("extra_attributes", row.reply()));
+            }
+            parts
+        };
+        reply(
+            self.total,
+            self.hits.into_iter().map(result).collect(),
+            protocol,
+        )
+    }
+
+    /// Like [`ScatterGather::reply`] for a search with a cursor, once it has all its rows.
+    ///
+    /// # Errors
+    /// Fails if a step of the pipeline does.
+    pub fn into_cursor(self, options: CursorOptions) -> CommandResult<Cursor> {
+        let (total, rows) = self.into_rows()?;
+        Ok(Cursor::new(total, rows, options))
+    }
+
+    /// Executes the rest of the pipeline of `FT.AGGREGATE`. Returns the total, and the rows.
+    fn into_rows(mut self) -> CommandResult<(u64, Vec<Row>)> {
+        let Output::Rows(pipeline) = &self.request.output else {
+            return Ok((self.total, Vec::new()));
+        };
+        // The nearest neighbours are known only after the merge, so the leaders could not begin the
+        // pipeline on them.
+        let hits = match self.request.query.nearest {
+            Some(_) => pipeline.begin(self.hits.iter())?,
+            None => self.hits,
+        };
+        // After a `GROUPBY`, the total becomes the number of rows that it has made.
+        let rows = pipeline.finish(hits, &mut self.total)?;
+        Ok((self.total, rows))
     }
 }
 
-fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> CommandResult<Reply> {
-    let (mut total, mut results) = (search.total, Vec::new());
-    match &request.output {
-        // `FT.SEARCH`. The hits are sorted already, and cut to the *page* that `LIMIT` selects.
-        Output::Page(page) => {
-            for hit in search.hits {
-                // `.0` is the key's version. Nothing is loaded if the reply needs no document.
-                let loaded = search.loaded.remove(&hit.key).unwrap_or_default().1;
-                let mut parts = vec![("id", Reply::Bulk(hit.key.clone()))];
-                parts.extend((page.has_scores).then(|| ("score", Reply::Double(print(hit.score)))));
-                if !page.has_no_content() {
-                    parts.push((
-                        "extra_attributes",
-                        shown(request, page, hit, loaded).reply(),
-                    ));
-                }
-                results.push(parts);
-            }
-        }
-        // `FT.AGGREGATE`. `begin` is the leaders' part of its pipeline: the leading steps on single
-        // rows, and a partial grouping or sorting. `finish` is the rest.
-        Output::Rows(pipeline) => {
-            // The nearest neighbours are known only after the merge, so the leaders could not begin
-            // the pipeline on them.
-            let hits = match request.query.nearest {
-                Some(_) => pipeline.begin(search.hits.iter())?,
-                None => search.hits,
-            };
-            // After a `GROUPBY`, `total` becomes the number of rows that it has made.
-            let rows = pipeline.finish(hits, &mut total)?.into_iter();
-            results.extend(rows.map(|row| vec![("extra_attributes", row.reply())]));
-        }
-    }
+/// The reply to `FT.AGGREGATE` that has these rows.
+pub(crate) fn of_rows(total: u64, rows: Vec<Row>, protocol: Protocol) -> Reply {
+    let result = |row: Row| vec![("extra_attributes", row.reply())];
+    reply(total, rows.into_iter().map(result).collect(), protocol)
+}
+
+fn reply(total: u64, results: Vec<Parts>, protocol: Protocol) -> Reply {
     let (total, none) = (Reply::Integer(total as i64), || Reply::Array(Vec::new()));
     if protocol == Protocol::V2 {
         let parts = results.into_iter().flatten().map(|(_, part)| part);
-        return Ok(Reply::Array([total].into_iter().chain(parts).collect()));
+        return Reply::Array([total].into_iter().chain(parts).collect());
     }
     let result = |parts: Vec<_>| map(parts.into_iter().chain([("values", none())]));
-    Ok(map([
+    map([
         ("attributes", none()),
         ("format", word("STRING")),
         (
@@ -78,7 +105,7 @@ fn reply(request: &Request, mut search: ScatterGather, protocol: Protocol) -> Co
         ),
         ("total_results", total),
         ("warning", none()),
-    ]))
+    ])
 }
 
 /// Returns the values that a result shows, from the columns of its hit and its `loaded` document.

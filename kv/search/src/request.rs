@@ -6,10 +6,12 @@
 use crate::aggregate::Pipeline;
 use crate::arguments::Arguments;
 use crate::columns::{Column, DEFAULT_PAGE_SIZE, Names, Source, bare, limit, paths};
+use crate::cursor::CursorOptions;
 use crate::definition::Definition;
 use crate::document::WantedFields;
 use crate::messages::Command;
 use crate::query::{self, Condition, Query, QueryOptions};
+use crate::score::Scorer;
 use crate::{CommandResult, MAX_REQUEST, fail, shown, text, unsupported};
 use bytes::Bytes;
 use kv_redis::Kind;
@@ -20,7 +22,7 @@ use std::time::Duration;
 /// Options that Redis has and Holdfast does not. Their error says so, instead of calling them
 /// unknown.
 const UNSUPPORTED_OPTIONS: &str = "EXPANDER EXPLAINSCORE HIGHLIGHT INFIELDS INKEYS INORDER \
-    NOSTOPWORDS PAYLOAD SLOP SUMMARIZE WITHCURSOR WITHPAYLOADS WITHSCHEMA WITHSORTKEYS";
+    NOSTOPWORDS PAYLOAD SLOP SUMMARIZE WITHPAYLOADS WITHSCHEMA WITHSORTKEYS";
 
 /// A parsed `FT.SEARCH` or `FT.AGGREGATE`.
 #[derive(Debug)]
@@ -35,6 +37,9 @@ pub struct Request {
     pub(crate) output: Output,
     /// Whether a JSON path yields an array of all that it matches, as from `DIALECT 3` on.
     pub(crate) returns_arrays: bool,
+    pub(crate) scorer: Scorer,
+    /// Whether a pipeline ranks matches by their entries alone, and loads only from the best ones.
+    pub(crate) defers_loading: bool,
 }
 
 /// What is made of the matches: for `FT.SEARCH` a *page*, the part of the sorted matches that
@@ -192,16 +197,33 @@ impl Request {
             columns.extend(probe.name.clone().map(|name| Column { name, source }));
         }
         let mut names = Names(&definition, &mut columns);
-        match &mut output {
+        let defers_loading = match &mut output {
             Output::Page(page) => {
                 page.order
                     .iter()
                     .try_for_each(|(name, _)| names.need(name))?;
                 (page.shown.iter_mut().flatten()).for_each(|column| names.resolve(column));
+                false
             }
-            Output::Rows(pipeline) => pipeline.resolve(&mut names, returns_arrays)?,
-        }
+            Output::Rows(pipeline) => {
+                pipeline.resolve(&mut names, returns_arrays)?;
+                let is_in_entry = |all: Vec<Bytes>| !all.iter().any(|of| names.needs_document(of));
+                query.nearest.is_some() || pipeline.ranked_by().is_some_and(is_in_entry)
+            }
+        };
+        let scorer = match common
+            .scorer
+            .as_deref()
+            .map(<[u8]>::to_ascii_uppercase)
+            .as_deref()
+        {
+            Some(b"BM25") if definition.has_legacy_scorer() => Some(Scorer::Legacy),
+            None | Some(b"BM25" | b"BM25STD") => Some(Scorer::Standard),
+            Some(_) => None,
+        };
         let request = Request {
+            scorer: scorer.unwrap_or(Scorer::Standard),
+            defers_loading,
             returns_arrays,
             timeout: common.timeout,
             definition,
@@ -210,9 +232,8 @@ impl Request {
             output,
         };
         // Another scorer is refused only if the reply would depend on it.
-        let is_bm25 = |name: &Bytes| matches!(&name.to_ascii_uppercase()[..], b"BM25" | b"BM25STD");
         match common.scorer {
-            Some(name) if request.uses_scores() && !is_bm25(&name) => {
+            Some(name) if request.uses_scores() && scorer.is_none() => {
                 unsupported(format_args!("SCORER {}", shown(&name)))
             }
             _ => Ok(request),
@@ -236,6 +257,14 @@ impl Request {
         }
     }
 
+    /// The options of `WITHCURSOR`, if the search has that.
+    pub fn cursor(&self) -> Option<CursorOptions> {
+        match &self.output {
+            Output::Page(_) => None,
+            Output::Rows(pipeline) => pipeline.cursor,
+        }
+    }
+
     /// Whether the best scores come first.
     pub(crate) fn is_by_score(&self) -> bool {
         self.query.nearest.is_none()
@@ -248,8 +277,7 @@ impl Request {
         self.query.nearest.unwrap_or(match &self.output {
             Output::Page(Page { count: 0, .. }) => 0,
             Output::Page(page) => page.offset + page.count,
-            // A pipeline needs all matches.
-            Output::Rows(_) => usize::MAX,
+            Output::Rows(pipeline) => pipeline.kept(),
         })
     }
 

@@ -9,8 +9,9 @@
 //! began, so the merged result is a snapshot of that moment, although the search has taken no
 //! locks.
 
+use crate::cursor::CursorOptions;
 use crate::document::Row;
-use crate::messages::{Command, Counts, Hit, PassResult, ResultVersion, SearchPass, Summary};
+use crate::messages::{Command, Counts, Hit, PassResult, ResultVersion, Rows, SearchPass, Summary};
 use crate::request::{Output, Request};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -69,6 +70,11 @@ impl ScatterGather {
             loaded: BTreeMap::new(),
             disturbed_passes: 0,
         }
+    }
+
+    /// See [`Request::cursor`].
+    pub fn cursor(&self) -> Option<CursorOptions> {
+        self.request.cursor()
     }
 
     /// The request that all groups get in the next pass.
@@ -134,6 +140,29 @@ impl ScatterGather {
         }
         self.next.keys_to_load = missing;
         is_snapshot && self.next.keys_to_load.is_empty()
+    }
+
+    /// The versions of the groups' results, each with the number of its rows that have arrived. A
+    /// search with a cursor fetches its rows after its last pass.
+    pub fn fetched_rows(&self) -> Vec<(ResultVersion, usize)> {
+        let each = self.summaries.iter();
+        each.map(|(version, of)| (*version, of.hits.len()))
+            .collect()
+    }
+
+    /// Adds the next rows of each group. Returns whether the search is over, or `None` if a group
+    /// has lost its result, so that the search has to begin anew.
+    pub fn add_rows(&mut self, mut parts: Vec<Rows>) -> Option<bool> {
+        let is_over = parts.iter().all(|part| part.is_last);
+        for (version, summary) in &mut self.summaries {
+            let part = parts.iter_mut().find(|part| part.version == *version)?;
+            summary.hits.append(&mut part.hits);
+        }
+        if is_over {
+            self.merge();
+            self.summaries.clear();
+        }
+        Some(is_over)
     }
 
     /// Merges the summaries of all groups into the total and the requested page.

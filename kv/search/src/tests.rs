@@ -1,6 +1,7 @@
 //! Tests of whole searches over documents in memory. They cover everything from the parser to the
 //! reply, but no stored rows and no network.
 
+mod cache;
 mod moments;
 mod pipelines;
 
@@ -296,7 +297,7 @@ fn errors_name_the_unsupported_feature_or_the_exceeded_limit() {
         );
     }
     for (line, words) in [
-        ("* WITHCURSOR", "WITHCURSOR"),
+        ("* WITHCURSOR COUNT 0", "COUNT"),
         ("* FILTER matched_terms()", "matched_terms"),
         ("* GROUPBY 0 REDUCE QUANTILE 2 @n 0.5", "QUANTILE"),
     ] {

@@ -6,7 +6,7 @@ use crate::{CommandResult, shown, unsupported};
 use rust_stemmers::{Algorithm, Stemmer};
 
 /// The byte before a stem. It tells stems from words, which have no control characters.
-pub(crate) const STEM: u8 = 1;
+const STEM: u8 = 1;
 /// Words with fewer bytes than this are indexed without a stem.
 pub(crate) const SHORTEST_STEMMED: usize = 4;
 /// Words with more bytes than this are not natural language, and count as their own stems.
@@ -18,6 +18,11 @@ const STOPWORDS: [&str; 33] = [
     "no", "not", "of", "on", "or", "such", "that", "the", "their", "then", "there", "these",
     "they", "this", "to", "was", "will", "with",
 ];
+
+/// Whether a term is a stem, rather than a word as it was written.
+pub(crate) fn is_stem(term: &[u8]) -> bool {
+    term.first() == Some(&STEM)
+}
 
 pub(crate) fn is_stopword(word: &[u8]) -> bool {
     (STOPWORDS.binary_search_by(|stopword| stopword.as_bytes().cmp(word))).is_ok()

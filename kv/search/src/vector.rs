@@ -187,6 +187,33 @@ impl Space {
         }
     }
 
+    /// The type of the numbers in a prepared vector.
+    fn prepared_element(&self) -> Element {
+        match self.element {
+            Element::Float64 => Element::Float64,
+            _ => Element::Float32,
+        }
+    }
+
+    pub(crate) fn prepared_bytes(&self) -> usize {
+        self.dimensions * self.prepared_element().bytes()
+    }
+
+    /// Decodes a prepared vector.
+    pub(crate) fn numbers(&self, prepared: &[u8]) -> Vec<f64> {
+        let narrow = |bytes: &[u8; 4]| f64::from(f32::from_le_bytes(*bytes));
+        let wide = |bytes: &[u8; 8]| f64::from_le_bytes(*bytes);
+        match self.prepared_element() {
+            Element::Float64 => prepared.as_chunks().0.iter().map(wide).collect(),
+            _ => prepared.as_chunks().0.iter().map(narrow).collect(),
+        }
+    }
+
+    /// More than the roundings that any term of a distance goes through.
+    pub(crate) fn roundings(&self) -> usize {
+        self.dimensions / LANES + 2 * LANES
+    }
+
     /// The distance between two prepared vectors. The cosine distance from a zero vector is NaN.
     pub(crate) fn distance(&self, left: &[u8], right: &[u8]) -> f64 {
         match (self.metric, self.element == Element::Float64) {

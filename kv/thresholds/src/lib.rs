@@ -165,6 +165,12 @@ table! {
     WatchedBytes = 8 << 20, least 16 << 10;
     /// Bytes of a document that come with its change. A search fetches a longer one.
     WatchedDocument = 256 << 10, least 16;
+    /// Hits that a leader keeps beyond those that it reports, in addition to a quarter of those.
+    SpareHits = 16, least 1;
+    /// Documents of an index in a group from which the leader keeps a cache of the index.
+    CachedDocuments = 1024, least 1;
+    /// Most documents in one segment of that cache.
+    SegmentDocuments = 16 << 10, least 4;
 
     // Moves and backups.
 

@@ -57,6 +57,8 @@ impl Outages {
             shards.put_ahead(rows, outage_ms)?;
             self.row.resumed_ms = Some(at.time_ms);
             self.shared.expires();
+            // Searches and index caches know deadlines in log time, which have just changed.
+            self.shared.searches().lose(None);
         }
         rows.put(keys::CLOCKS, &self.row.to_row())?;
         self.publish(shards);

@@ -17,6 +17,14 @@ pub enum IndexQuery {
     Overview(IndexId, Bytes),
     /// The next candidates of a search. Answered with a [`Batch`].
     Scan(IndexId, Option<Arc<Plan>>, Cursor),
+    /// The next entries as they are stored, even if they are out of date or have expired. Answered
+    /// with a [`Batch`].
+    Entries(IndexId, Cursor),
+    /// The due keys of an index, without their states. Answered with a [`Batch`], which has a
+    /// cursor and no keys if they are too many.
+    Due(IndexId),
+    /// The first of these candidates, as a scan finds them. Answered with a [`Batch`].
+    Find(IndexId, Vec<Bytes>),
     /// The first of these keys, with their documents, up to so many bytes. Answered with a
     /// [`Batch`].
     Fetch(IndexId, Vec<Bytes>, WantedFields, usize),
@@ -36,6 +44,9 @@ pub struct Census {
     pub total: u32,
     /// For each: the sums of the shards that have begun it.
     pub sums: BTreeMap<IndexId, Status>,
+    /// The definition of each.
+    #[serde(skip)]
+    pub definitions: BTreeMap<IndexId, Arc<Definition>>,
     /// Bytes that the group's quota still allows.
     #[serde(skip)]
     pub free: u64,
@@ -91,6 +102,9 @@ impl Default for Stage {
 pub struct Batch {
     /// The keys, each with its state in the index.
     pub states: Vec<(Bytes, DocumentState)>,
+    /// Further candidates, whose states have not been read.
+    #[serde(skip)]
+    pub keys: Vec<Bytes>,
     /// Of a scan that has more.
     #[serde(skip)]
     pub next: Option<Cursor>,

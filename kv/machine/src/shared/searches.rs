@@ -20,14 +20,24 @@ pub struct Change {
     pub key: Bytes,
     /// What the key holds after the change. A search must see every state, because a key may match
     /// only between two of its search passes.
-    state: DocumentState,
+    pub state: DocumentState,
     /// Its bytes in memory, about.
     size: usize,
     /// Its entry, once a search has made that.
     entry: OnceLock<Bytes>,
 }
 
-/// The changes of an index that one search has not taken yet. The watches of an index share them.
+/// What a [`Watch`] reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Watched {
+    /// Each write to a document, for a search.
+    Documents,
+    /// Each entry that is stored or deleted, for the index cache. These changes have no numbers.
+    Entries,
+}
+
+/// The changes of an index that one search or cache has not taken yet. The watches of an index
+/// share them.
 #[derive(Debug)]
 pub struct Watch(Mutex<Option<Unseen>>);
 
@@ -85,6 +95,11 @@ impl Watch {
         Some(taken)
     }
 
+    /// The bytes of the changes that are waiting, or `None` if the watch is lost.
+    pub fn bytes(&self) -> Option<usize> {
+        lock(&self.0).as_ref().map(|unseen| unseen.bytes)
+    }
+
     pub(crate) fn push(&self, change: &Arc<Change>) {
         let mut guard = lock(&self.0);
         guard.take_if(|unseen| unseen.bytes > Threshold::WatchedBytes.get());
@@ -95,10 +110,12 @@ impl Watch {
     }
 }
 
+type Watches = BTreeMap<(IndexId, Watched), Vec<Weak<Watch>>>;
+
 /// The searches under way in one member, and the notifications of its indexer.
 #[derive(Debug, Default)]
 pub struct Searches {
-    watches: Mutex<BTreeMap<IndexId, Vec<Weak<Watch>>>>,
+    watches: Mutex<Watches>,
     definitions: Mutex<Vec<Arc<Definition>>>,
     due: AtomicUsize,
     work: Notify,
@@ -107,26 +124,28 @@ pub struct Searches {
 
 impl Searches {
     /// Begins to note the changes of an index, until the watch is dropped.
-    pub fn watch(&self, index: IndexId) -> Arc<Watch> {
+    pub fn watch(&self, index: IndexId, watched: Watched) -> Arc<Watch> {
         let watch = Arc::new(Watch(Mutex::new(Some(Unseen::default()))));
         let mut all = lock(&self.watches);
         all.retain(|_, watches| {
             watches.retain(|watch| watch.strong_count() > 0);
             !watches.is_empty()
         });
-        all.entry(index).or_default().push(Arc::downgrade(&watch));
+        all.entry((index, watched))
+            .or_default()
+            .push(Arc::downgrade(&watch));
         watch
     }
 
-    pub(crate) fn watches(&self, index: IndexId) -> Vec<Arc<Watch>> {
+    pub(crate) fn watches(&self, index: IndexId, watched: Watched) -> Vec<Arc<Watch>> {
         let all = lock(&self.watches);
-        let of_index = all.get(&index).into_iter().flatten();
+        let of_index = all.get(&(index, watched)).into_iter().flatten();
         of_index.filter_map(Weak::upgrade).collect()
     }
 
     /// Loses the watches of an index, or all.
     pub(crate) fn lose(&self, only: Option<IndexId>) {
-        lock(&self.watches).retain(|index, watches| {
+        lock(&self.watches).retain(|(index, _), watches| {
             let stays = only.is_some_and(|only| only != *index);
             let lost = watches.iter().filter(|_| !stays).filter_map(Weak::upgrade);
             lost.for_each(|watch| *lock(&watch.0) = None);

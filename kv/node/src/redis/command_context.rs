@@ -220,6 +220,10 @@ impl CommandContext {
         self.port.engine.cluster()
     }
 
+    pub(super) fn service(&self) -> &KvService {
+        &self.port.service
+    }
+
     /// The guard, which knows the users, and judges logins and rights.
     pub(super) fn guard(&self) -> &Guard {
         &self.port.service.guard

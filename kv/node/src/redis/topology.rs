@@ -289,6 +289,16 @@ impl Topology {
         view
     }
 
+    /// The links to those members of all groups that `is_wanted` selects.
+    pub(super) async fn links(&self, is_wanted: impl Fn(GroupId, NodeId) -> bool) -> Vec<Link> {
+        let view = self.view().await;
+        let members = view
+            .members
+            .iter()
+            .filter(|of| is_wanted(of.group, of.node));
+        members.map(|of| self.link(of.group, &of.server)).collect()
+    }
+
     fn fresh(&self) -> Option<Arc<View>> {
         let state = lock(&self.state);
         let at = state.looked_up?;

@@ -1,6 +1,8 @@
-//! What kv servers tell each other outside of their logs. Nothing is lost with any of it.
+//! What kv servers tell each other outside of their logs. No stored data depends on any of it.
 
 use ctrler_client::config::GroupId;
+use kv_search::IndexId;
+use kv_search::cursor::CursorAction;
 use raft::protocol::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -13,6 +15,9 @@ pub(crate) enum Request {
     Used(Vec<u64>),
     /// Answered with a [`SentinelState`].
     SentinelState,
+    /// Reads or deletes the cursor of an index with this id. Answered with an optional
+    /// [`CursorBatch`](kv_search::cursor::CursorBatch).
+    Cursor(IndexId, u64, CursorAction),
 }
 
 /// The server that Sentinel clients are sent to. Of two choices, the greater one holds.

@@ -12,6 +12,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .search(Search::Aggregate),
     command("ft.create", -2, "write denyoom noscript", (0, 0, 0), "write search slow", "8.0.0", "search", "Create an index on hashes or JSON documents")
         .search(Search::Create),
+    command("ft.cursor", -4, "readonly noscript", (0, 0, 0), "read search slow", "8.0.0", "search", "Read further rows of an aggregation, or delete its cursor")
+        .search(Search::Cursor),
     command("ft.dropindex", -2, "write noscript", (0, 0, 0), "write search slow dangerous", "8.0.0", "search", "Delete an index, and with DD its documents")
         .search(Search::Drop),
     command("ft.info", 2, "readonly noscript", (0, 0, 0), "read search slow", "8.0.0", "search", "Describe an index")

@@ -6,7 +6,9 @@ use crate::{CommandResult, fail, geo, shown, unsupported};
 use bytes::Bytes;
 use kv_redis::geohash::{self, Point};
 use std::ops::RangeInclusive;
-use time::UtcDateTime;
+use time::format_description::{BorrowedFormatItem, parse_strftime_borrowed};
+use time::parsing::Parsed;
+use time::{Date, Time, UtcDateTime};
 
 /// The most bytes of a text that `format` makes.
 const MAX_TEXT: usize = 1 << 20;
@@ -14,6 +16,8 @@ const MAX_TEXT: usize = 1 << 20;
 const MAX_PARTS: usize = 1024;
 /// The most bytes that `contains` searches for. Its work is that times the length of its text.
 const MAX_SOUGHT: usize = 1024;
+/// The most bytes of the format of a time.
+const MAX_TIME_FORMAT: usize = 256;
 
 /// The value of a call, or the words of its error.
 type Outcome = Result<Value, String>;
@@ -63,6 +67,8 @@ static FUNCTIONS: &[Function] = &[
     function("dayofweek", Body::Date(|time| time.weekday().number_days_from_sunday().into())),
     function("dayofyear", Body::Date(|time| i64::from(time.ordinal()) - 1)),
     function("monthofyear", Body::Date(|time| i64::from(u8::from(time.month())) - 1)),
+    function("timefmt", Body::Other(1..=2, format_time)),
+    function("parsetime", Body::Other(2..=2, parse_time)),
     function("lower", Body::Other(1..=1, |all| Ok(mapped(&all[0], <[u8]>::to_ascii_lowercase)))),
     function("upper", Body::Other(1..=1, |all| Ok(mapped(&all[0], <[u8]>::to_ascii_uppercase)))),
     function("strlen", Body::Other(1..=1, |all| Ok(count(text(&all[0])?.len())))),
@@ -106,8 +112,7 @@ impl Function {
         match &self.body {
             Body::Math(of) => Ok(Value::Number(values[0].number().map_or(f64::NAN, of))),
             Body::Date(of) => {
-                let seconds = values[0].number().filter(|seconds| *seconds >= 0.0);
-                let time = seconds.and_then(|at| UtcDateTime::from_unix_timestamp(at as i64).ok());
+                let time = time(&values[0]).filter(|time| time.unix_timestamp() >= 0);
                 Ok(time.map_or(Value::Null, |time| Value::Number(of(time) as f64)))
             }
             Body::Other(_, of) => of(values).map_err(|why| format!("{}: {why}", self.name)),
@@ -124,6 +129,44 @@ fn text(value: &Value) -> Result<&Bytes, String> {
 
 fn number(value: &Value) -> Result<f64, String> {
     (value.number()).ok_or_else(|| "an argument is no number".to_owned())
+}
+
+fn time(value: &Value) -> Option<UtcDateTime> {
+    let seconds = value.number().filter(|seconds| seconds.is_finite())?;
+    UtcDateTime::from_unix_timestamp(seconds.floor() as i64).ok()
+}
+
+/// Parses a format of C's `strftime`.
+fn time_format(format: &[u8]) -> Result<Vec<BorrowedFormatItem<'_>>, String> {
+    let text = str::from_utf8(format)
+        .ok()
+        .filter(|text| text.len() <= MAX_TIME_FORMAT);
+    let text =
+        text.ok_or_else(|| format!("a format is text of at most {MAX_TIME_FORMAT} bytes"))?;
+    parse_strftime_borrowed(text).map_err(|error| error.to_string())
+}
+
+/// Prints a Unix time. Anything else gives null.
+fn format_time(all: &[Value]) -> Outcome {
+    let given = all.get(1).map(text).transpose()?;
+    let format = time_format(given.map_or(b"%FT%TZ", |given| given))?;
+    let printed = time(&all[0]).and_then(|time| time.format(&format).ok());
+    Ok(printed.map_or(Value::Null, |text| Value::Text(text.into())))
+}
+
+/// Reads a date, with or without a time of day. A text of another form gives null.
+fn parse_time(all: &[Value]) -> Outcome {
+    let (written, format, mut parsed) =
+        (text(&all[0])?, time_format(text(&all[1])?)?, Parsed::new());
+    let date =
+        (parsed.parse_items(written, &format).ok()).and_then(|_| Date::try_from(parsed).ok());
+    let time = date.map(|date| {
+        date.with_time(parsed.try_into().unwrap_or(Time::MIDNIGHT))
+            .as_utc()
+    });
+    Ok(time.map_or(Value::Null, |time| {
+        Value::Number(time.unix_timestamp() as f64)
+    }))
 }
 
 fn count(count: usize) -> Value {

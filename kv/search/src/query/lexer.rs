@@ -61,15 +61,18 @@ fn number_len(text: &[u8], dialect: usize) -> usize {
     if (text.get(sign..sign + 3)).is_some_and(|word| word.eq_ignore_ascii_case(b"inf")) {
         return sign + 3;
     }
+    // In dialect 1 a plus separates tokens.
+    let signs: &[u8] = if dialect > 1 { b"+-" } else { b"-" };
+    let sign = usize::from(is(0, signs));
     let begins_with_point = dialect > 1 && is(sign, b".") && digits(sign + 1).is_some();
     let Some(mut len) = digits(sign).or(begins_with_point.then_some(sign)) else {
         return 0;
     };
     if is(len, b".") {
-        len = digits(len + 1).unwrap_or(len);
+        len = digits(len + 1).unwrap_or(len + usize::from(dialect > 1));
     }
     if is(len, b"eE") {
-        len = digits(len + 1 + usize::from(is(len + 1, b"+-"))).unwrap_or(len);
+        len = digits(len + 1 + usize::from(is(len + 1, signs))).unwrap_or(len);
     }
     len
 }

@@ -358,7 +358,10 @@ impl<'a> Parser<'a> {
             self.count_term()?;
         }
         self.expect(&Token::Mark(b':'))?;
-        if names.len() == 1 && self.lexer.takes(&Token::Mark(b'{')) {
+        self.lexer.skip_space();
+        if self.options.dialect > 1 && matches!(self.lexer.rest(), [b'<' | b'>', ..]) {
+            return unsupported("a comparison after a colon");
+        } else if names.len() == 1 && self.lexer.takes(&Token::Mark(b'{')) {
             return self.tags(name).map(Some);
         } else if names.len() == 1 && self.lexer.takes(&Token::Mark(b'[')) {
             return self.range(name).map(Some);

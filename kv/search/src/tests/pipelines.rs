@@ -32,6 +32,11 @@ fn expressions_have_the_values_that_redis_gives_them() {
             "1970 4 1",
         ),
         ("hour(-1)", "nil"),
+        ("timefmt(1709251199)", "2024-02-29T23:59:59Z"),
+        ("timefmt(86400,'%d.%m.%Y')", "02.01.1970"),
+        ("parsetime('2024-02-29·23:59:59','%F·%T')", "1709251199"),
+        ("parsetime('02.01.1970','%d.%m.%Y')", "86400"),
+        ("parsetime('soon','%F')", "nil"),
         (
             "geodistance('13.361389,38.115556',15.087269,37.502669)",
             "166274.26",

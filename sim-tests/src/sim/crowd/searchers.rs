@@ -41,9 +41,43 @@ const FINDS: [&str; 7] = [
     "FT.AGGREGATE|tokens|@t:{token}|GROUPBY|1|@n",
 ];
 
-/// The indexes of the scribe, with the name of their field. Both cover all its keys.
-const NOTES: [(&str, &str); 2] = [("HASH", "t"), ("JSON", "$.t")];
-const TAGS: [&str; 3] = ["a", "b", "c"];
+/// The types of the scribe's indexes, with what their paths begin with. Both cover all its keys.
+const NOTES: [(&str, &str); 2] = [("HASH", ""), ("JSON", "$.")];
+/// The fields of a note, with their types.
+const FIELDS: [(&str, &str); 5] = [
+    ("t", "TAG"),
+    ("w", "TEXT"),
+    ("n", "NUMERIC"),
+    ("g", "GEO"),
+    ("v", "VECTOR FLAT 6 TYPE FLOAT16 DIM 1 DISTANCE_METRIC L2"),
+];
+/// The kinds of notes, each with its value for each field. The numbers and vectors rise.
+const KINDS: [[&str; 5]; 3] = [
+    ["a", "apples", "1", "10,1", "@<"],
+    ["b", "berries", "2", "20,2", "@@"],
+    ["c", "cherry", "3", "30,3", "@D"],
+];
+/// The number in the vector of each kind.
+const VECTORS: [f32; 3] = [1.0625, 2.125, 4.25];
+/// Searches for the notes of one kind, with `|` between their arguments. `#t` stands for the kind's
+/// value of the field `t`.
+const OF_A_KIND: [&str; 8] = [
+    "@t:{#t}",
+    "#w",
+    "%x#w%",
+    "w'#t*?'|DIALECT|2",
+    "@g:[#g 9 km]",
+    "*|FILTER|n|#n|#n",
+    "@v:[VECTOR_RANGE 0.5 $p]|PARAMS|2|p|#v|DIALECT|2",
+    "@n>0 -(-@t:{#t})|SORTBY|n|DIALECT|2",
+];
+/// Searches for the first note, in the order of the kinds and then of the keys.
+const FIRST: [&str; 4] = [
+    "FT.SEARCH|#i|@n:[1 3]|SORTBY|n|LIMIT|0|1|NOCONTENT",
+    "FT.SEARCH|#i|*=>[KNN 1 @v $p]|PARAMS|2|p|@8|DIALECT|2|NOCONTENT",
+    "FT.AGGREGATE|#i|@n:[1 3]|LOAD|2|@__key|@w|SORTBY|2|@n|ASC|MAX|1",
+    "FT.AGGREGATE|#i|@n:[1 3]|LOAD|1|@__key|APPLY|0-@n|AS|m|SORTBY|2|@m|DESC|LIMIT|0|1",
+];
 
 pub(super) async fn run(scene: Arc<Scene>) {
     if scene.doubts.older_level {
@@ -139,8 +173,8 @@ async fn find(scene: &Scene, moves: &AtomicI64) {
     }
 }
 
-/// The keys of the scribe that an index has: its place in [`NOTES`], and their tag.
-type Notes = BTreeMap<String, (usize, &'static str)>;
+/// The keys of the scribe that an index has: its place in [`NOTES`], and theirs in [`KINDS`].
+type Notes = BTreeMap<String, (usize, usize)>;
 
 /// It stops after a write whose outcome is unknown.
 async fn write_notes(scene: &Scene) -> Option<()> {
@@ -151,20 +185,28 @@ async fn write_notes(scene: &Scene) -> Option<()> {
         for _ in 0..3 {
             change(scene, &mut notes).await?;
         }
-        for (kind, field) in NOTES {
-            let schema = format!(
-                "{field} AS t TAG{}",
-                further.replace('z', &field.replace('t', "z"))
-            );
+        for (kind, path) in NOTES {
+            let fields = FIELDS.map(|(name, of)| format!("{path}{name} AS {name} {of}"));
+            let schema = fields.join(" ") + &further.replace('z', &format!("{path}z"));
             let line = format!("FT.CREATE {kind}{round} ON {kind} PREFIX 1 note: SCHEMA {schema}");
             create(scene, &format!("{kind}{round}"), &line).await?;
         }
         while !one_in(12) {
             change(scene, &mut notes).await?;
-            let (index, tag) = (pick(&[0, 1]), pick(&TAGS));
-            let line = format!("FT.SEARCH {}{round} @t:{{{tag}}} NOCONTENT", NOTES[index].0);
-            let found = insist(scene, &words(&line)).await?;
-            let right = is_right(&found, &notes, (index, tag));
+            let (index, kind, is_first) = (pick(&[0, 1]), pick(&[0, 1, 2]), one_in(3));
+            let mut line = match is_first {
+                true => pick(&FIRST).to_owned(),
+                false => format!("FT.SEARCH|#i|{}|NOCONTENT", pick(&OF_A_KIND)),
+            };
+            line = line.replace("#i", &format!("{}{round}", NOTES[index].0));
+            for ((name, _), value) in FIELDS.iter().zip(KINDS[kind]) {
+                line = line.replace(&format!("#{name}"), value);
+            }
+            let found = insist(scene, &Vec::from_iter(line.split('|').map(String::from))).await?;
+            let right = match is_first {
+                true => is_the_first(&found, &notes, index),
+                false => is_right(&found, &notes, (index, kind)),
+            };
             assert!(right, "I62: {line} finds {found:?} among {notes:?}");
             world::mark!("campaign: a search finds what the scribe has written");
             pause(scene).await;
@@ -177,7 +219,7 @@ async fn write_notes(scene: &Scene) -> Option<()> {
     None
 }
 
-fn is_right(found: &Reply, notes: &Notes, asked: (usize, &str)) -> bool {
+fn is_right(found: &Reply, notes: &Notes, asked: (usize, usize)) -> bool {
     let keys = notes.iter().filter(|(_, own)| **own == asked);
     let keys = Vec::from_iter(keys.map(|(key, _)| key.as_bytes()));
     let mut names = strings(found);
@@ -185,27 +227,44 @@ fn is_right(found: &Reply, notes: &Notes, asked: (usize, &str)) -> bool {
     matches!(found, Reply::Array(all) if all[0] == Reply::count(keys.len())) && names == keys
 }
 
+fn is_the_first(found: &Reply, notes: &Notes, index: usize) -> bool {
+    let own = notes.iter().filter(|(_, (of, _))| *of == index);
+    let first = own.min_by_key(|(key, (_, kind))| (*kind, *key));
+    let mut keys = strings(found);
+    keys.retain(|text| text.starts_with(b"note:"));
+    keys == Vec::from_iter(first.map(|(key, _)| key.as_bytes()))
+}
+
+/// The fields of a note of some kind, as the arguments of `HSET` and as the members of an object.
+fn fields(kind: usize) -> [String; 2] {
+    let ([t, w, n, g, v], number) = (KINDS[kind], VECTORS[kind]);
+    [
+        format!("t {t} w {w} n {n} g {g} v {v}"),
+        format!(r#""t":"{t}","w":"{w}","n":{n},"g":"{g}","v":[{number}]"#),
+    ]
+}
+
 /// Sends one write, and takes in its effect.
 async fn change(scene: &Scene, notes: &mut Notes) -> Option<()> {
     let [key, other] = [(); 2].map(|()| format!("note:{}", random_u64() % 6));
-    let (tag, own, pad) = (
-        pick(&TAGS),
+    let (kind, own, pad) = (
+        pick(&[0, 1, 2]),
         notes.get(&key).copied(),
         "x".repeat(pick(&[1, 900])),
     );
-    let mut after = notes.clone();
+    let ([pairs, members], mut after) = (fields(kind), notes.clone());
     after.remove(&key);
     let (line, awaited) = match (pick(&[0, 0, 0, 1, 2, 3, 4, 5, 6]), own) {
         (_, None) if one_in(2) => {
-            after.insert(key.clone(), (0, tag));
+            after.insert(key.clone(), (0, kind));
             let script = "redis.call('del',KEYS[1])redis.call('hset',KEYS[1],unpack(ARGV))";
-            (format!("EVAL {script} 1 {key} t {tag} pad {pad}"), None)
+            (format!("EVAL {script} 1 {key} {pairs} pad {pad}"), None)
         }
         (_, None) => {
-            after.insert(key.clone(), (1, tag));
+            after.insert(key.clone(), (1, kind));
             let script = "redis.call('del',KEYS[1])redis.call('json.set',KEYS[1],'$',ARGV[1])";
             (
-                format!(r#"EVAL {script} 1 {key} {{"t":"{tag}","pad":"{pad}"}}"#),
+                format!(r#"EVAL {script} 1 {key} {{{members},"pad":"{pad}"}}"#),
                 None,
             )
         }
@@ -213,7 +272,7 @@ async fn change(scene: &Scene, notes: &mut Notes) -> Option<()> {
         (2, _) => (format!("DEL {key}"), None),
         (3, _) => (format!("PEXPIRE {key} 30"), Some(format!("EXISTS {key}"))),
         (4, Some((0, _))) => {
-            let line = format!("HPEXPIRE {key} 30 FIELDS 1 t");
+            let line = format!("HPEXPIRE {key} 30 FIELDS 5 t w n g v");
             (line, Some(format!("HEXISTS {key} t")))
         }
         (way @ (5 | 6), Some(own)) if key != other => {
@@ -226,10 +285,10 @@ async fn change(scene: &Scene, notes: &mut Notes) -> Option<()> {
             (if way == 5 { rename } else { copy }, None)
         }
         (_, Some((index, _))) => {
-            after.insert(key.clone(), (index, tag));
+            after.insert(key.clone(), (index, kind));
             let (hash, json) = (
-                format!("HSET {key} t {tag}"),
-                format!("JSON.SET {key} $.t \"{tag}\""),
+                format!("HSET {key} {pairs}"),
+                format!("JSON.MERGE {key} $ {{{members}}}"),
             );
             (if index == 0 { hash } else { json }, None)
         }
@@ -260,8 +319,11 @@ fn a_missing_and_a_second_result_are_noticed() {
         only_token(&reply(2, &[hit.clone(), hit.clone()].concat())),
         None
     );
-    let notes = Notes::from([("k".to_owned(), (0, "a")), ("l".to_owned(), (1, "a"))]);
-    assert!(is_right(&reply(1, &hit[..1]), &notes, (0, "a")));
-    assert!(!is_right(&reply(0, &[]), &notes, (0, "a")));
-    assert!(!is_right(&reply(1, &hit[..1]), &notes, (1, "a")));
+    let notes = Notes::from([("k".to_owned(), (0, 0)), ("l".to_owned(), (1, 0))]);
+    assert!(is_right(&reply(1, &hit[..1]), &notes, (0, 0)));
+    assert!(!is_right(&reply(0, &[]), &notes, (0, 0)));
+    assert!(!is_right(&reply(1, &hit[..1]), &notes, (1, 0)));
+    let notes = Notes::from([("note:1".to_owned(), (0, 1)), ("note:2".to_owned(), (0, 0))]);
+    let is_first = |key| is_the_first(&reply(2, &[Reply::bulk(key)]), &notes, 0);
+    assert!(is_first("note:2") && !is_first("note:1"));
 }

@@ -26,7 +26,7 @@ use crate::formats::index::{self, IndexRows, Phase, Tally};
 use crate::formats::keys::{self, COPY_LEN, DUE, INDEXES};
 use crate::formats::row::{Row, scan};
 use crate::shared::member_shared::MemberShared;
-use crate::shared::searches::Change;
+use crate::shared::searches::{Change, Watched};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_search::{Definition, IndexId};
@@ -238,8 +238,8 @@ impl Indexes {
             all.into_iter().filter(|rewritten| !rewritten.has_expired)
         {
             for (id, _) in self.copies[&shard].covering(&key) {
-                let watches =
-                    (watched.entry(id)).or_insert_with(|| self.shared.searches().watches(id));
+                let watches = (watched.entry(id))
+                    .or_insert_with(|| self.shared.searches().watches(id, Watched::Documents));
                 if watches.is_empty() {
                     continue;
                 }

@@ -1,5 +1,6 @@
 //! Reads what keys are for an index: by their entries if those are current, and else by themselves.
 
+use super::scanning::Subject;
 use super::{Index, Indexes, ShardIndexes};
 use crate::features::keys::view::View;
 use crate::features::quota::Space;
@@ -11,6 +12,7 @@ use crate::formats::index_query::{
 };
 use crate::formats::keys::Place;
 use crate::formats::query::Answer;
+use crate::formats::state::ShardRow;
 use crate::formats::target::Target;
 use crate::formats::value::{self, Head};
 use bytes::Bytes;
@@ -18,6 +20,7 @@ use ctrler_client::config::ShardId;
 use kv_redis::{Deadline, Kind, Now, Reply, collection};
 use kv_search::messages::{MAX_ANSWER, Status};
 use kv_search::{Definition, Document, IndexId, WantedFields};
+use kv_thresholds::Threshold;
 use kv_wire::slot;
 use raft::store::{Rows, StoreError};
 
@@ -116,6 +119,13 @@ impl Reader<'_> {
         })
     }
 
+    /// What the row of an entry has, whether or not that is current.
+    pub(super) fn stored(&self, key: &[u8], row: &Bytes) -> Result<DocumentState, StoreError> {
+        let (label, first) = Label::from_row(row)?;
+        let entry = self.index_rows.entry(self.state.rows, key, label, first)?;
+        Ok(stored(&self.state.shards[self.target.shard], label, entry))
+    }
+
     fn says_too_much(&self, label: Label) -> bool {
         label.until.is_some_and(|at| at <= self.target.now.unix_ms)
     }
@@ -204,11 +214,21 @@ impl Indexes {
                 Answer::Overview(self.overview(state, *id, encoded).into())
             }
             IndexQuery::Scan(id, plan, from) => {
-                Answer::Batch(self.scan(state, *id, plan.as_deref(), from.clone())?.into())
+                let subject = plan.as_deref().map_or(Subject::All, Subject::Planned);
+                Answer::Batch(self.scan(state, *id, subject, from.clone())?.into())
             }
-            IndexQuery::Fetch(id, keys, wanted, bytes) => {
-                Answer::Batch(self.fetch_all(state, *id, keys, wanted, *bytes)?.into())
+            IndexQuery::Entries(id, from) => {
+                Answer::Batch(self.scan(state, *id, Subject::Stored, from.clone())?.into())
             }
+            IndexQuery::Due(id) => Answer::Batch(self.due_keys(*id).into()),
+            IndexQuery::Find(id, keys) => {
+                let bytes = Threshold::SearchBytes.get();
+                Answer::Batch(self.fetch_all(state, *id, keys, None, bytes)?.into())
+            }
+            IndexQuery::Fetch(id, keys, wanted, bytes) => Answer::Batch(
+                self.fetch_all(state, *id, keys, Some(wanted), *bytes)?
+                    .into(),
+            ),
             IndexQuery::Count(id, words) => Answer::Batch(self.count(state, *id, words)?.into()),
             IndexQuery::Chores(after) => {
                 Answer::IndexChores(self.chores(state, after.as_ref())?.into())
@@ -217,19 +237,23 @@ impl Indexes {
         })
     }
 
+    /// Without `wanted`, it reads what [`Reader::find`] does.
     fn fetch_all(
         &self,
         state: State<'_>,
         id: IndexId,
         keys: &[Bytes],
-        wanted: &WantedFields,
+        wanted: Option<&WantedFields>,
         mut room: usize,
     ) -> Result<Batch, StoreError> {
         let mut batch = Batch::default();
         let fetch = |key: &Bytes, most| {
             let reader = self.reader(state, slot::shard(key, state.shards.total().max(1)), id);
             let reader = reader.filter(|reader| reader.index.definition.covers(key));
-            let key_state = reader.map(|reader| reader.fetch(key, Some(wanted), most));
+            let key_state = reader.map(|reader| match wanted {
+                Some(_) => reader.fetch(key, wanted, most),
+                None => reader.find(key, None),
+            });
             key_state.unwrap_or(Ok(DocumentState::Nothing))
         };
         let share = room / keys.len().max(1);
@@ -258,6 +282,7 @@ impl Indexes {
             for (id, index) in &shard_indexes.indexes {
                 let sums = all.sums.entry(*id).or_default();
                 sums.add(status(state, *shard, Some(index)));
+                all.definitions.insert(*id, index.definition.clone());
             }
         }
         all
@@ -291,6 +316,17 @@ impl Indexes {
         }
         all
     }
+}
+
+/// An entry as the index cache gets it. Its deadlines are given even while they are paused.
+pub(super) fn stored(shard: &ShardRow, label: Label, entry: Bytes) -> DocumentState {
+    DocumentState::Document(StoredDocument {
+        version: label.version,
+        deadline: label.expires().map(|at| shard.log_deadline(at)),
+        until: label.until,
+        entry: Some(entry),
+        content: None,
+    })
 }
 
 fn status(state: State<'_>, shard: ShardId, index: Option<&Index>) -> Status {

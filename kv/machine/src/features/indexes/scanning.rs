@@ -25,9 +25,21 @@ pub(super) enum Rest {
     After(Bytes),
 }
 
+/// What a scan reads.
+#[derive(Clone, Copy)]
+pub(super) enum Subject<'a> {
+    /// The due keys, and all entries.
+    All,
+    /// The due keys, and the keys that these postings name.
+    Planned(&'a Plan),
+    /// All entries as they are stored.
+    Stored,
+}
+
 /// One step.
 struct Scan {
     states: Vec<(Bytes, DocumentState)>,
+    keys: Vec<Bytes>,
     /// Rows and bytes that it may still read.
     rows: usize,
     bytes: usize,
@@ -61,11 +73,12 @@ impl Indexes {
         &self,
         state: State<'_>,
         id: IndexId,
-        plan: Option<&Plan>,
+        subject: Subject<'_>,
         mut at: Cursor,
     ) -> Result<Batch, StoreError> {
         let mut scan = Scan {
             states: Vec::new(),
+            keys: Vec::new(),
             rows: Threshold::ScanKeys.get(),
             bytes: Threshold::SearchBytes.get(),
         };
@@ -81,20 +94,34 @@ impl Indexes {
             at.shard = shard;
             let reader = self.reader(state, shard, id);
             match reader.map_or(Ok(true), |reader| {
-                reader.advance(plan, &mut at.stage, &mut scan)
+                reader.advance(subject, &mut at.stage, &mut scan)
             }) {
                 Ok(true) => (at.shard, at.stage) = (shard + 1, Stage::default()),
                 Ok(false) => {}
                 // The next step waits for the disk, and no write does.
-                Err(error) if error.is_cold() && !scan.states.is_empty() => break,
+                Err(error) if error.is_cold() && scan.states.len() + scan.keys.len() > 0 => break,
                 Err(error) => return Err(error),
             }
         }
         Ok(Batch {
             states: scan.states,
+            keys: scan.keys,
             next: (!is_over).then_some(at),
             ..Batch::default()
         })
+    }
+
+    /// The due keys that an index covers. Writers are slowed down long before they are too many.
+    pub(super) fn due_keys(&self, id: IndexId) -> Batch {
+        let mut batch = Batch::default();
+        match self.definitions.get(&id) {
+            Some((definition, ..)) if self.due <= 4 * Threshold::DueKeys.get() => {
+                let due = self.copies.iter().flat_map(|(_, of_shard)| &of_shard.due);
+                batch.keys = due.filter(|key| definition.covers(key)).cloned().collect();
+            }
+            _ => batch.next = Some(Cursor::default()),
+        }
+        batch
     }
 }
 
@@ -103,11 +130,15 @@ impl Reader<'_> {
     /// after the keys that were found.
     fn advance(
         &self,
-        plan: Option<&Plan>,
+        subject: Subject<'_>,
         stage: &mut Stage,
         scan: &mut Scan,
     ) -> Result<bool, StoreError> {
         match stage {
+            Stage::Due(_) if matches!(subject, Subject::Stored) => {
+                *stage = Stage::Entries(Vec::new());
+                Ok(false)
+            }
             Stage::Due(after) => {
                 let rest = (after.clone().map_or(Unbounded, Excluded), Unbounded);
                 for key in self.shard_indexes.due.range(rest) {
@@ -120,10 +151,10 @@ impl Reader<'_> {
                         return Ok(false);
                     }
                 }
-                *stage = match plan {
+                *stage = match subject {
                     _ if self.index.tally.sums.documents == 0 => return Ok(true),
-                    Some(plan) => Stage::Postings(self.choose(plan, scan)?),
-                    None => Stage::Entries(Vec::new()),
+                    Subject::Planned(plan) => Stage::Postings(self.choose(plan, scan)?),
+                    Subject::All | Subject::Stored => Stage::Entries(Vec::new()),
                 };
                 Ok(false)
             }
@@ -137,7 +168,10 @@ impl Reader<'_> {
                 scan.spend(RANGE_WORK);
                 for (row, value) in &found.rows {
                     let key = row.slice(PREFIX_LEN..);
-                    let state = self.find(&key, Some(value))?;
+                    let state = match subject {
+                        Subject::Stored => self.stored(&key, value)?,
+                        Subject::All | Subject::Planned(_) => self.find(&key, Some(value))?,
+                    };
                     from.clear();
                     from.extend(key.iter().chain(&[0]));
                     scan.add(key, state);
@@ -156,18 +190,13 @@ impl Reader<'_> {
                 };
                 let (found, rest) = self.postings(range, scan.rows, scan_markers())?;
                 scan.spend(RANGE_WORK);
-                let (rows, key_of) = (self.state.rows, |of| self.key_of(of));
-                for (number, posting) in found.iter().enumerate() {
-                    let key = key_of(posting)?;
-                    let find = |posting| self.find(&key_of(posting)?, None);
-                    let prefetch = |_: &_| rows.prefetch_each(found[number..].iter().map(find));
-                    let state = self.find(&key, None).inspect_err(prefetch)?;
-                    range.0.clear();
-                    range.0.extend(posting.iter().chain(&[0]));
-                    scan.add(key, state);
-                    if scan.bytes == 0 {
-                        return Ok(false);
-                    }
+                for posting in &found {
+                    scan.keys.push(self.key_of(posting)?);
+                    scan.bytes = scan.bytes.saturating_sub(posting.len());
+                }
+                scan.spend(found.len());
+                if let Some(last) = found.last() {
+                    range.0 = [last, &[0][..]].concat();
                 }
                 match rest {
                     Rest::Nothing => drop(ranges.pop()),

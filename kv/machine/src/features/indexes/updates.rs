@@ -1,12 +1,14 @@
 //! Stores the entries that the leader has made, and their postings.
 
-use super::Indexes;
+use super::{Indexes, reading};
 use crate::features::shards::Shards;
 use crate::formats::command::Ack;
 use crate::formats::index::{self, IndexRows, Label, Sums, Update};
+use crate::formats::index_query::DocumentState;
 use crate::formats::keys::{self, ENTRIES, POSTINGS};
 use crate::formats::row::Row;
 use crate::formats::value::{self, Head};
+use crate::shared::searches::{Change, Watched};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_search::{Entry, IndexId};
@@ -31,7 +33,7 @@ impl Indexes {
             if (self.copies.get(&shard))
                 .is_some_and(|shard_indexes| shard_indexes.due.contains(&update.key))
             {
-                self.update(rows, shard, update, &mut changed)?;
+                self.update(shards, rows, shard, update, &mut changed)?;
             }
         }
         for (shard, id) in changed {
@@ -61,6 +63,7 @@ impl Indexes {
 
     fn update(
         &mut self,
+        shards: &Shards,
         rows: &mut Rows,
         shard: ShardId,
         Update {
@@ -97,10 +100,18 @@ impl Indexes {
                 let key = Bytes::copy_from_slice(&key[..key.len().min(FAILED_KEY)]);
                 tally.last_failure = Some((key, reason.clone()));
             }
-            let new = new.map(|(head, new)| (head, new.as_deref().unwrap_or_default()));
-            let (old, new) = replace(rows, index_rows, key, new)?;
-            tally.sums.replace(old, new);
+            let new = new.map(|(head, new)| (head, new.clone().unwrap_or_default()));
+            let borrowed = new.as_ref().map(|(head, entry)| (*head, &entry[..]));
+            let (before, after, label) = replace(rows, index_rows, key, borrowed)?;
+            tally.sums.replace(before, after);
             changed.insert((shard, id));
+            for watch in self.shared.searches().watches(id, Watched::Entries) {
+                let state = (label.zip(new.clone()))
+                    .map_or(DocumentState::Nothing, |(label, new)| {
+                        reading::stored(&shards[shard], label, new.1)
+                    });
+                watch.push(&Change::new(0, key.clone(), state).into());
+            }
         }
         if is_current {
             rows.known(&index::mark(shard, generation, key), Some(Bytes::new()))
@@ -116,13 +127,14 @@ impl Indexes {
     }
 }
 
-/// Replaces or deletes the entry of a key. Returns what it has counted, and what it counts now.
+/// Replaces or deletes the entry of a key. Returns what it has counted, what it counts now, and its
+/// new label.
 fn replace(
     rows: &mut Rows,
     index_rows: IndexRows,
     key: &[u8],
     new: Option<(&Head, &[u8])>,
-) -> Result<(Sums, Sums), StoreError> {
+) -> Result<(Sums, Sums, Option<Label>), StoreError> {
     let row = index_rows.row(ENTRIES, key);
     let stored = rows.get(&row)?;
     let label = stored.as_ref().map(Label::from_row).transpose()?;
@@ -146,7 +158,7 @@ fn replace(
         rows.known(&index_rows.row(POSTINGS, posting), None)
             .set(Bytes::new());
     }
-    let mut further = 0;
+    let (mut further, mut new_label) = (0, None);
     if let Some((head, entry)) = new {
         let mut chunks = entry.chunks(Threshold::EntryPiece.get());
         let first = chunks.next().unwrap_or_default();
@@ -162,6 +174,7 @@ fn replace(
             postings: after.len() as u32,
         };
         rows.known(&row, stored).set(label.to_row(first).into());
+        new_label = Some(label);
     } else {
         rows.known(&row, stored).remove();
     }
@@ -171,5 +184,9 @@ fn replace(
     let sums = |entry: Option<_>, postings| {
         entry.map_or(Sums::default(), |entry| Sums::of(entry, postings))
     };
-    Ok((sums(entries[0], &before), sums(entries[1], &after)))
+    Ok((
+        sums(entries[0], &before),
+        sums(entries[1], &after),
+        new_label,
+    ))
 }

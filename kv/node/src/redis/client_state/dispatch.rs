@@ -132,10 +132,12 @@ impl ClientState {
                 let call = search::Call {
                     // Unlike `context()`, this may reach any group even on the cluster port.
                     context: self.relay_context(),
+                    topology: self.port.topology.clone(),
                     command,
                     kind: action,
                     database: self.database,
                     protocol: self.protocol,
+                    wants_arrays: search::wants_arrays(&lock(&self.client.info).library),
                 };
                 let args = command.args(arguments).to_vec();
                 // An empty reservation of memory, which grows while the reply is collected.

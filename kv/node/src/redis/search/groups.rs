@@ -17,6 +17,7 @@ use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
 use kv_engine::{Cluster, Failure};
 use kv_redis::Reply;
+use kv_redis::level::SEARCH_CURSORS;
 use kv_search::messages::{Answer, Counts, IndexReply, IndexRequest, Status, Task};
 use kv_search::{Command, CommandResult, Request, ScatterGather, shown};
 use std::collections::BTreeMap;
@@ -202,7 +203,8 @@ impl<'a> Groups<'a> {
         // The statistics are taken once, before the snapshot, and only if scores are needed.
         let counts = self.count(request.scored_words()).await?;
         let id = *self.search.insert(world::random::random_u64());
-        let mut search = ScatterGather::new(request, command, args, counts, id);
+        let begin = || ScatterGather::new(request.clone(), command, args, counts.clone(), id);
+        let mut search = begin();
         loop {
             let task = Task::Pass(search.next_pass().clone().into());
             let (replies, is_whole) = self.ask_all(task).await?;
@@ -215,14 +217,42 @@ impl<'a> Groups<'a> {
             // matches goes on in the next pass.
             let is_whole = is_whole && results.len() == groups;
             let is_over = search.add_pass(results, is_whole);
-            // The hits may take as many bytes as one transaction may read.
-            check_size(search.size(), self.context.capacity().read)?;
-            // Charges the hits to `memory`, and waits if the server is short of it.
-            self.context.hold_listing(memory, search.size()).await?;
-            if is_over {
+            self.charge(&search, memory).await?;
+            if !is_over {
+                continue;
+            } else if search.cursor().is_none() || self.fetch_rows(&mut search, id, memory).await? {
                 return Ok(search);
             }
+            search = begin();
         }
+    }
+
+    /// Fetches the rows of a search with a cursor. Returns `false` if a group has lost its result.
+    async fn fetch_rows(
+        &mut self,
+        search: &mut ScatterGather,
+        id: u64,
+        memory: &mut Charge,
+    ) -> CommandResult<bool> {
+        loop {
+            let (replies, _) = self.ask_all(Task::Rows(id, search.fetched_rows())).await?;
+            let parts = replies.into_iter().filter_map(|reply| match reply {
+                IndexReply::Rows(rows) => rows,
+                _ => None,
+            });
+            let is_over = search.add_rows(parts.collect());
+            self.charge(search, memory).await?;
+            if is_over != Some(false) {
+                return Ok(is_over.is_some());
+            }
+        }
+    }
+
+    /// Charges the hits of a search to `memory`, and waits if the server is short of it. They may
+    /// take as many bytes as one transaction may read.
+    async fn charge(&self, search: &ScatterGather, memory: &mut Charge) -> CommandResult<()> {
+        check_size(search.size(), self.context.capacity().read)?;
+        self.context.hold_listing(memory, search.size()).await
     }
 }
 
@@ -236,6 +266,9 @@ pub(super) async fn search(
     memory: &mut Charge,
 ) -> CommandResult<ScatterGather> {
     let request = Arc::new(Request::parse(index.definition.clone(), command, args)?);
+    if request.cursor().is_some() {
+        super::check_level(context, SEARCH_CURSORS).await?;
+    }
     let requested = request.timeout.map(|time| time.min(MAX_TIMEOUT));
     // A `TIMEOUT` beyond the usual time limit needs a context whose calls may take that long.
     let longer = requested

@@ -10,9 +10,11 @@
 //! an index at the first request about it. Its leader checks the catalogue periodically, and drops
 //! an index that has been absent from it for a minute.
 
+mod cursors;
 mod groups;
 
 use super::command_context::CommandContext;
+use super::topology::Topology;
 use crate::catalogue;
 use bytes::Bytes;
 use ctrler_client::users::Right;
@@ -46,12 +48,35 @@ struct Index {
 pub(super) struct Call {
     /// A context that reaches the keys of all groups, as on the proxy port.
     pub(super) context: CommandContext,
+    pub(super) topology: Arc<Topology>,
     /// The command's row in the command table, for checking the user's rights.
     pub(super) command: &'static table::Command,
     /// Which of the `FT.*` commands it is.
     pub(super) kind: Search,
     pub(super) database: u8,
     pub(super) protocol: Protocol,
+    /// See [`wants_arrays`].
+    pub(super) wants_arrays: bool,
+}
+
+/// Whether a client library, by its name, takes only the flat arrays of RESP2 from these commands.
+/// GLIDE does, although it speaks RESP3, because Valkey's search answers that way.
+pub(super) fn wants_arrays(library: &[u8]) -> bool {
+    library.starts_with(b"Glide")
+}
+
+/// Converts a reply into the types that it has in RESP2.
+fn with_arrays(reply: Reply) -> Reply {
+    match reply {
+        Reply::Map(all) => with_arrays(Reply::Array(
+            all.into_iter().flat_map(<[_; 2]>::from).collect(),
+        )),
+        Reply::Array(all) | Reply::Set(all) => {
+            Reply::Array(all.into_iter().map(with_arrays).collect())
+        }
+        Reply::Double(text) => Reply::bulk(text),
+        other => other,
+    }
 }
 
 /// Returns an error without a code such as `ERR`, for the errors that clients compare word for
@@ -63,10 +88,14 @@ fn exactly<T>(text: impl Into<String>) -> CommandResult<T> {
 impl Call {
     /// Executes the command. `args` are the arguments after its name, and `memory` is charged for
     /// the hits of a search.
-    pub(super) async fn answer(self, args: Vec<Bytes>, memory: &mut Charge) -> Reply {
+    pub(super) async fn answer(mut self, args: Vec<Bytes>, memory: &mut Charge) -> Reply {
+        if self.wants_arrays {
+            self.protocol = Protocol::V2;
+        }
         let result = match (self.kind, &args[..]) {
             (Search::List, _) => self.list().await,
             (Search::Create, [name, rest @ ..]) => self.create(name, rest).await,
+            (Search::Cursor, args) => self.cursor(args).await,
             (Search::Info, [name]) => self.info(name).await,
             (Search::Search, [name, rest @ ..]) => {
                 self.search(name, Command::Search, rest, memory).await
@@ -83,7 +112,10 @@ impl Call {
             }
             _ => Err(Reply::error("Unknown argument")),
         };
-        result.unwrap_or_else(|error| error)
+        match result {
+            Ok(reply) if self.wants_arrays => with_arrays(reply),
+            Ok(reply) | Err(reply) => reply,
+        }
     }
 
     /// Whether the user has this right on all keys that the index can cover.
@@ -160,12 +192,7 @@ impl Call {
         {
             definition = newest.into();
         }
-        let needed = definition.level();
-        if !self.context.has_level(needed).await? {
-            let level = self.context.level();
-            let reason = format!("it needs feature level {needed}, and the cluster has {level}");
-            return Err(self.context.refusal(kv_engine::Failure::too_new(&reason)));
-        }
+        check_level(&self.context, definition.level()).await?;
         self.check(Right::Write, &definition)?;
         let (encoded, definitions) = (definition.to_bytes(), self.definitions().await?);
         let bytes: usize = definitions
@@ -213,7 +240,10 @@ impl Call {
     ) -> CommandResult<Reply> {
         let index = self.index(name).await?;
         let search = groups::search(&self.context, &index, command, args, memory).await?;
-        Ok(search.reply(self.protocol))
+        match search.cursor() {
+            Some(options) => self.open_cursor(&index, search.into_cursor(options)?),
+            None => Ok(search.reply(self.protocol)),
+        }
     }
 
     /// Executes `FT.DROPINDEX`. The documents are deleted before the index, so a command that fails
@@ -277,6 +307,16 @@ impl Call {
         }
         Ok(())
     }
+}
+
+/// Fails if the cluster is below a feature level.
+async fn check_level(context: &CommandContext, needed: u32) -> CommandResult<()> {
+    if context.has_level(needed).await? {
+        return Ok(());
+    }
+    let level = context.level();
+    let reason = format!("it needs feature level {needed}, and the cluster has {level}");
+    Err(context.refusal(kv_engine::Failure::too_new(&reason)))
 }
 
 /// Executes a write whose reply is a number.

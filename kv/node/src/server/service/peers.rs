@@ -27,6 +27,9 @@ impl KvService {
                 let state = world::sync::lock(&self.sentinel_state).clone();
                 return encode_versioned(&SentinelState { hears, ..state });
             }
+            Some(Request::Cursor(index, id, action)) => {
+                return encode_versioned(&self.searcher.cursors.act(index, id, action));
+            }
             None => {}
         }
         Bytes::new()

@@ -38,6 +38,8 @@ pub enum Search {
     Aggregate,
     /// `FT.CREATE`.
     Create,
+    /// `FT.CURSOR`.
+    Cursor,
     /// `FT.DROPINDEX`.
     Drop,
     /// `FT.INFO`.

@@ -40,7 +40,6 @@ pub(super) async fn charge_memory(
     memory: &mut Charge,
     bytes: usize,
 ) -> Result<(), EarlyExit> {
-    check_size(bytes, context.service.capacity.read)?;
     // The nodes of a B-tree are about two thirds full.
     let (bytes, deadline) = (bytes + bytes / 2, now() + context.time_left() / 2);
     // A small charge is set without waiting. A refusal is counted on the server's memory account.

@@ -14,8 +14,9 @@ use super::write_throttle::ThrottleGuard;
 use super::{EarlyExit, RequestContext};
 use bytes::Bytes;
 use kv_machine::index_query::{DocumentState, IndexQuery, Overview};
+use kv_machine::searches::Watched;
 use kv_redis::{Deadline, Reply};
-use kv_search::messages::{Counts, MAX_ANSWER, PassResult, ResultVersion, SearchPass};
+use kv_search::messages::{Counts, Hit, MAX_ANSWER, PassResult, ResultVersion, Rows, SearchPass};
 use kv_search::{CommandResult, Definition, Request, Row, TOO_LARGE_UNIT};
 use kv_thresholds::Threshold;
 use kv_wire::slot;
@@ -39,6 +40,8 @@ pub(super) struct GroupSearch {
     version: ResultVersion,
     /// Delays new writers of the index, while the coordinator asks for that.
     hold: Option<ThrottleGuard>,
+    /// All rows of the present version, once the coordinator of a cursor has asked for some.
+    rows: Option<Vec<Hit>>,
 }
 
 impl GroupSearch {
@@ -55,6 +58,7 @@ impl GroupSearch {
                 expired: 0,
             },
             hold: None,
+            rows: None,
         })
     }
 
@@ -69,6 +73,7 @@ impl GroupSearch {
             &context.service.searcher.write_throttle,
             &self.request.definition,
         );
+        self.rows = None;
         // An existing hold is kept and not renewed, so that it still ends at its original time.
         let hold = self.hold.take();
         self.hold =
@@ -134,6 +139,37 @@ impl GroupSearch {
         })
     }
 
+    /// Returns the next rows of the last pass's result, if that is one of the `fetched` versions.
+    pub(super) fn rows(
+        &mut self,
+        fetched: &[(ResultVersion, usize)],
+    ) -> CommandResult<Option<Rows>> {
+        self.hold = None;
+        let from = fetched.iter().find(|(version, _)| *version == self.version);
+        // A late pass may have changed the matches, and ended before it advanced the version.
+        let scan = self.scan.as_ref().filter(|scan| !scan.is_written);
+        let (Some(&(version, from)), Some(scan)) = (from, scan) else {
+            return Ok(None);
+        };
+        let all = match &mut self.rows {
+            Some(all) => all,
+            none => none.insert(scan.matches.hits()?),
+        };
+        let (rest, mut bytes) = (all.get(from..).unwrap_or_default(), 0);
+        let fits = |hit: &&Hit| {
+            let is_first = bytes == 0;
+            bytes += hit.size();
+            is_first || bytes <= 16 * Threshold::SearchBytes.get()
+        };
+        let hits = Vec::from_iter(rest.iter().take_while(fits).cloned());
+        let is_last = hits.len() == rest.len();
+        Ok(Some(Rows {
+            version,
+            hits,
+            is_last,
+        }))
+    }
+
     /// Waits until the backfill is complete, and returns a new scan with the overview that it
     /// starts from.
     async fn begin(
@@ -142,7 +178,11 @@ impl GroupSearch {
     ) -> Result<(Scan, Box<Overview>), EarlyExit> {
         loop {
             // The watch begins before the read, so that no write falls between the two.
-            let watch = context.service.shared.searches().watch(context.id);
+            let watch = context
+                .service
+                .shared
+                .searches()
+                .watch(context.id, Watched::Documents);
             let overview = context.overview().await?;
             if overview.status.is_complete() {
                 let (request, counts) = (self.request.clone(), self.counts.clone());

@@ -10,10 +10,10 @@
 //! a due key. Neither has to do with transactions.
 
 use super::entries::Source;
-use super::rebuild;
+use super::{caches, rebuild};
 use crate::catalogue;
 use crate::server::service::KvService;
-use futures_util::future::join;
+use futures_util::future::join3;
 use kv_engine::Cluster;
 use kv_machine::command::{Ack, Command};
 use kv_machine::index::{Step, Update};
@@ -45,9 +45,11 @@ const DROP_DELAY: Duration = Duration::from_secs(60);
 /// checked whenever so many further indexes are installed.
 const MAX_KEPT: usize = 16;
 
-/// Runs both tasks until the future is dropped. They change nothing on a member that does not lead.
+/// Runs both tasks, and that of the caches, until the future is dropped. They change nothing on a
+/// member that does not lead.
 pub(in crate::server) async fn run(service: KvService, cluster: Cluster) -> Infallible {
-    join(
+    join3(
+        caches::run(&service),
         maintain_indexes(&service),
         review_catalogue(&service, &cluster),
     )

@@ -17,6 +17,9 @@
 //! The modules:
 //!
 //! - `group_search` executes the passes of one search, and `scan` finds and maintains its matches.
+//! - `candidates` feeds a scan, from the stored index or from one of the `caches` in memory.
+//! - `counting` gathers the statistics that scores need.
+//! - `cursors` keeps the rows that clients have not read yet.
 //! - `admission` limits the memory of searches, and the number of long scans.
 //! - `indexer` brings the stored indexes up to date in the background.
 //! - `rebuild` makes all groups build an index after a restore or an upgrade.
@@ -25,7 +28,11 @@
 //! - `census` reports the indexes for the cluster's status.
 
 mod admission;
+mod caches;
+mod candidates;
 mod census;
+mod counting;
+mod cursors;
 mod entries;
 mod group_search;
 pub(in crate::server) mod indexer;
@@ -34,22 +41,26 @@ mod scan;
 mod write_throttle;
 
 pub(crate) use admission::check_size;
+pub(crate) use cursors::Cursors;
 
 use super::KvService;
 use crate::server::served::Served;
 use bytes::Bytes;
+use caches::Caches;
 use ctrler_client::config::ShardId;
 use entries::Entries;
 use group_search::GroupSearch;
 use kv_machine::command::Command;
 use kv_machine::index::Step;
-use kv_machine::index_query::{Batch, Census, DocumentState, IndexQuery, Overview};
+use kv_machine::index_query::{Batch, Census, IndexQuery, Overview};
 use kv_machine::inspect::inspect;
 use kv_machine::query::{self, Query};
 use kv_redis::Reply;
 use kv_redis::level::SEARCH_INDEXES;
-use kv_search::messages::{Answer, Counts, IndexReply, IndexRequest, SearchPass, Status, Task};
-use kv_search::{Definition, Entry, IndexId};
+use kv_search::messages::{
+    Answer, IndexReply, IndexRequest, ResultVersion, SearchPass, Status, Task,
+};
+use kv_search::{Definition, IndexId};
 use kv_wire::api::Response;
 use kv_wire::step::StepReply;
 use raft::measure::Stopwatch;
@@ -67,9 +78,6 @@ const TIME_SLICE: Duration = Duration::from_millis(250);
 const IDLE_LIMIT: Duration = Duration::from_secs(3);
 /// The longest wait for the next [`Step`] to be applied, before the index is checked again.
 const POLL: Duration = Duration::from_millis(50);
-/// The most words of a query for which the documents that contain them are counted, for scores. A
-/// further word is scored as if only one document had it.
-const MAX_COUNTED: usize = 512;
 /// How many long scans, which need more than one step, may execute a step at the same time. Steps
 /// run on the task that applies the log, so this bounds how many of them a write waits for.
 const LONG_SCANS: usize = 2;
@@ -83,6 +91,10 @@ pub(crate) struct Searcher {
     /// The searches under way, by their ids.
     searches: Mutex<BTreeMap<u64, SearchSlot>>,
     entries: Entries,
+    caches: Caches,
+    /// Has [`LONG_SCANS`] permits, for the threads that evaluate queries on caches.
+    selections: Arc<Semaphore>,
+    pub(crate) cursors: Cursors,
     pub(super) write_throttle: WriteThrottle,
     /// How long the last long scan took, as an estimate for the next one.
     last_scan: Mutex<Duration>,
@@ -140,11 +152,14 @@ struct RequestContext<'a> {
 
 impl Searcher {
     /// Creates the state of a server on which one search may use `memory` bytes. The cache of
-    /// entries gets an eighth of that.
-    pub(in crate::server) fn new(memory: usize) -> Searcher {
+    /// entries gets an eighth of that, and the caches of indexes get `cache_bytes`.
+    pub(in crate::server) fn new(memory: usize, cache_bytes: usize) -> Searcher {
         Searcher {
             searches: Mutex::default(),
             entries: Entries::new(memory / 8),
+            caches: Caches::new(cache_bytes),
+            selections: Semaphore::new(LONG_SCANS).into(),
+            cursors: Cursors::default(),
             write_throttle: WriteThrottle::default(),
             last_scan: Mutex::default(),
             long_scans: Semaphore::new(LONG_SCANS),
@@ -153,8 +168,9 @@ impl Searcher {
     }
 
     /// Drops the searches whose coordinators have gone silent, unless a request is still using
-    /// them.
+    /// them, and the cursors that nobody reads.
     fn drop_idle_searches(&self) {
+        self.cursors.drop_idle();
         lock(&self.searches).retain(|_, (used, search)| {
             used.elapsed() < IDLE_LIMIT || Arc::strong_count(search) > 1
         });
@@ -190,6 +206,7 @@ impl KvService {
             Task::Replace(old) => context.replace(old).await.map(IndexReply::Status),
             Task::Count(words) => context.count(words).await.map(IndexReply::Counts),
             Task::Pass(pass) => context.search_pass(&pass).await,
+            Task::Rows(id, fetched) => context.rows(id, &fetched).await,
             Task::End(id) => {
                 lock(&self.searcher.searches).remove(&id);
                 Ok(IndexReply::Ended)
@@ -338,31 +355,28 @@ impl RequestContext<'_> {
         self.status().await
     }
 
-    /// Executes [`Task::Count`]: returns this group's statistics for scoring these words.
-    async fn count(&mut self, mut words: Vec<Bytes>) -> Result<Counts, EarlyExit> {
-        self.await_complete().await?;
-        words.truncate(MAX_COUNTED);
-        let batch: Box<Batch> = self
-            .inspect(IndexQuery::Count(self.id, words.clone()))
-            .await?;
-        let (mut counts, index) = (batch.counts, (self.id, self.definition()?));
-        let entries = &self.service.searcher.entries;
-        // The batch has the due keys, up to a limit in bytes, and its counts leave them out. They
-        // are counted here from entries that `fill_in` computes, so that scores do not depend on
-        // how far the indexer has got. An empty entry means that the document cannot be indexed.
-        for (_, state) in entries.fill_in(index, batch.states).await {
-            if let DocumentState::Document(stored) = state
-                && let Some(entry) = stored.entry.filter(|entry| !entry.is_empty())
-            {
-                let has = |word: &Bytes| Entry(&entry).has_word(word).into();
-                counts.add(&Counts {
-                    documents: 1,
-                    words: Entry(&entry).words(),
-                    with_word: words.iter().map(has).collect(),
-                });
-            }
-        }
-        Ok(counts)
+    /// Executes [`Task::Rows`].
+    async fn rows(
+        &mut self,
+        id: u64,
+        fetched: &[(ResultVersion, usize)],
+    ) -> Result<IndexReply, EarlyExit> {
+        // The overview tells the coordinator for which shards this group answers.
+        self.overview().await?;
+        let renew = |(used, slot): &mut SearchSlot| {
+            *used = now();
+            slot.clone()
+        };
+        let slot = lock(&self.service.searcher.searches)
+            .get_mut(&id)
+            .map(renew);
+        let slot = slot.unwrap_or_default();
+        let rows = slot
+            .lock()
+            .await
+            .as_mut()
+            .map(|search| search.rows(fetched));
+        Ok(IndexReply::Rows(rows.transpose()?.flatten()))
     }
 
     /// Executes [`Task::Pass`], and first creates the state of the search if this server has none.

@@ -8,15 +8,16 @@
 //! This watch is a queue in the leader's memory, unrelated to the watches of clients and to
 //! `WATCH`.
 
-use super::admission::{ScanAdmission, charge_memory};
+use super::admission::{ScanAdmission, charge_memory, check_size};
+use super::candidates::Candidates;
 use super::entries::LIGHT;
 use super::{EarlyExit, RequestContext};
 use bytes::Bytes;
-use kv_machine::index_query::{Cursor, DocumentState, IndexQuery};
+use kv_machine::index_query::{DocumentState, IndexQuery};
 use kv_machine::searches::Watch;
 use kv_redis::{Deadline, Now};
 use kv_search::messages::{Counts, Hit};
-use kv_search::{CommandResult, Entry, Matches, Plan, Request, Verdict};
+use kv_search::{CommandResult, Entry, Matches, Request, Verdict};
 use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,11 +40,8 @@ enum MatchState {
 pub(super) struct Scan {
     request: Arc<Request>,
     counts: Arc<Counts>,
-    /// The postings to scan. With `None`, all entries are scanned.
-    plan: Option<Arc<Plan>>,
     watch: Arc<Watch>,
-    /// Where the scan continues, or `None` when all candidates have been read.
-    cursor: Option<Cursor>,
+    candidates: Candidates,
     pub(super) matches: Matches,
     /// The keys whose documents still have to be fetched, each with the version that was to be
     /// judged. It is `None` for a document that a large transaction had only partly written.
@@ -71,12 +69,11 @@ impl Scan {
         now: Now,
     ) -> Scan {
         Scan {
-            plan: request.plan().map(Arc::new),
+            candidates: Candidates::new(context, request.plan()),
             matches: Matches::new(request.clone(), now, world::random::random_u64()),
             request,
             counts,
             watch,
-            cursor: Some(Cursor::default()),
             unread: BTreeMap::new(),
             first_field_expiry: None,
             is_written: true,
@@ -87,7 +84,7 @@ impl Scan {
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.cursor.is_none()
+        self.candidates.is_empty()
     }
 
     /// Reads and judges the remaining candidates. Returns `false` if the watch is lost. At the end
@@ -96,10 +93,10 @@ impl Scan {
         &mut self,
         context: &RequestContext<'_>,
     ) -> Result<bool, EarlyExit> {
-        while let Some(cursor) = self.cursor.clone() {
-            // The first step needs no admission, so that a small search never queues after long
+        while !self.is_complete() {
+            // The first steps need no admission, so that a small search never queues after long
             // scans.
-            let is_long = cursor != Cursor::default();
+            let is_long = self.candidates.is_long();
             // A long scan is admitted once, and also takes one of a few permits for each step.
             let turns = &context.service.searcher.long_scans;
             let _turn = if is_long {
@@ -108,14 +105,13 @@ impl Scan {
             } else {
                 None
             };
-            let query = IndexQuery::Scan(context.id, self.plan.clone(), cursor);
-            let batch = context.step(query, is_long).await?;
-            self.cursor = batch.next;
+            let step = (self.candidates).step(context, &mut self.matches, &self.counts);
+            let states = step.await?;
             // `false`: the candidates were not fetched with the fields that judging may need.
-            self.absorb(context, batch.states, false).await?;
+            self.absorb(context, states, false).await?;
             // Applying all changes (`u64::MAX`) after each step keeps the watch from overflowing in
             // a long scan.
-            if !self.apply_changes(context, u64::MAX).await? {
+            if !self.candidates.is_selecting() && !self.apply_changes(context, u64::MAX).await? {
                 return Ok(false);
             } else if context.is_slice_over() && !self.is_complete() {
                 return Err(EarlyExit::Working);
@@ -156,6 +152,11 @@ impl Scan {
         // `false`: these states have only entries. Keys that need more are fetched below, and then
         // absorbed with `true`.
         self.absorb(context, states.await, false).await?;
+        if self.is_complete() {
+            for (key, version) in self.matches.partial() {
+                self.unread.entry(key.clone()).or_insert(Some(version));
+            }
+        }
         let mut keys = Vec::from_iter(self.unread.keys().cloned());
         let total = keys.len();
         while !keys.is_empty() {
@@ -220,7 +221,9 @@ impl Scan {
                 MatchState::Unread(version) => _ = self.unread.insert(key, version),
             }
         }
-        charge_memory(context, &mut self.memory, self.matches.size()).await
+        check_size(self.matches.size(), context.service.capacity.read)?;
+        let bytes = self.matches.size() + self.candidates.size();
+        charge_memory(context, &mut self.memory, bytes).await
     }
 }
 
