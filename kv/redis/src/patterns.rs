@@ -18,7 +18,7 @@
 //! | `a?` `a+` | perhaps; once or more |
 //! | `a~` | an option that is given up to twice, in any order with its like |
 //!
-//! Any other word stands for itself. Tags and a colon may come first. `7` and `8`: Redis 7.0, or
+//! Any other word stands for itself. Tags and a colon may come first. `7` and `8`: Redis 7.4, or
 //! 8.8, gives the same reply. `~`: its numbers or its order depend on the time or on chance.
 
 use crate::memory::Memory;

@@ -6,14 +6,14 @@ use futures_util::future::{join, join_all};
 use world::clock::now;
 use world::observe::sink::hits;
 
-const CREATE: &str = "ft.create i prefix 1 d: schema t tag n numeric w text";
+pub(super) const CREATE: &str = "ft.create i prefix 1 d: schema t tag n numeric w text";
 
-fn is_error(reply: &Reply, words: &str) -> bool {
+pub(super) fn is_error(reply: &Reply, words: &str) -> bool {
     matches!(reply, Reply::Error(text) if text.contains(words))
 }
 
 /// The number of the documents that match a query.
-async fn count(redis: &mut Connection, query: &str) -> i64 {
+pub(super) async fn count(redis: &mut Connection, query: &str) -> i64 {
     match ask(redis, &format!("ft.search i {query} limit 0 0")).await {
         Reply::Array(all) => number(&all[0]),
         other => panic!("{query}: {other:?}"),
@@ -21,18 +21,18 @@ async fn count(redis: &mut Connection, query: &str) -> i64 {
 }
 
 /// The reply to a command, even if that is a refusal.
-async fn try_to(redis: &mut Connection, line: &str) -> Reply {
+pub(super) async fn try_to(redis: &mut Connection, line: &str) -> Reply {
     redis.send(&commands(line)).await.expect("it is open");
     redis.reply().await.expect("it is open")
 }
 
-async fn fill(redis: &mut Connection, documents: usize) {
+pub(super) async fn fill(redis: &mut Connection, documents: usize) {
     let each = (0..documents).map(|n| format!("hset d:{n} t t{} n {n};", n % 10));
     pipe(redis, &String::from_iter(each)).await;
 }
 
 /// The group that has the catalogue.
-async fn keeper(cluster: &KvCluster) -> u64 {
+pub(super) async fn keeper(cluster: &KvCluster) -> u64 {
     let owners = cluster.config().await.shards;
     let catalogue = kv_client::slot::shard(b"indexes", owners.len() as u32);
     owners[catalogue as usize].expect("it is served")

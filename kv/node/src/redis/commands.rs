@@ -201,6 +201,8 @@ fn docs(command: &Command) -> (Reply, Reply) {
     let pairs = pairs.into_iter().filter(|(_, text)| !text.is_empty());
     let pairs = pairs.map(|(name, text)| (Reply::bulk(name), Reply::bulk(text)));
     let mut pairs: Vec<_> = pairs.collect();
+    let arguments = super::usage::arguments(command.name);
+    pairs.extend(arguments.map(|arguments| (Reply::bulk("arguments"), arguments)));
     if let subcommands @ [_, ..] = command.subcommands() {
         let subcommands = Reply::Map(subcommands.iter().map(docs).collect());
         pairs.push((Reply::bulk("subcommands"), subcommands));

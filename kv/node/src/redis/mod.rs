@@ -45,6 +45,7 @@ mod stalls;
 mod stop;
 mod topology;
 mod tracking;
+mod usage;
 mod waits;
 
 pub(crate) use listeners::RedisPorts;

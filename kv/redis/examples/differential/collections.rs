@@ -5,7 +5,7 @@ use kv_redis::patterns::{self, Author, Pattern};
 use std::sync::LazyLock;
 use world::rng::Rng;
 
-/// Those that Redis 7.0 answers as Holdfast does, and those that Redis 8.8 does.
+/// Those that Redis 7.4 answers as Holdfast does, and those that Redis 8.8 does.
 static COMPARED: LazyLock<[Vec<Pattern>; 2]> = LazyLock::new(|| {
     ['7', '8'].map(|tag| patterns::all().filter(|it| it.tags.contains(tag)).collect())
 });
@@ -18,6 +18,17 @@ pub fn command(rng: &mut Rng, tag: &str, is_new: bool) -> Vec<Bytes> {
         most: 400,
         lifetimes: 0,
     };
-    let pattern = rng.pick(&COMPARED[usize::from(is_new)]);
-    author.request(rng, pattern)
+    loop {
+        let pattern = rng.pick(&COMPARED[usize::from(is_new)]);
+        let command = author.request(rng, pattern);
+        if !overflows(&command) {
+            return command;
+        }
+    }
+}
+
+/// Redis 7.4 and 8.8 cut such an index to 32 bits, and overwrite that element.
+fn overflows(command: &[Bytes]) -> bool {
+    let is_long = |index: i64| i32::try_from(index).is_err();
+    command[0] == "lset" && kv_redis::number::integer(&command[2]).is_some_and(is_long)
 }

@@ -111,7 +111,7 @@ const CONVERSATIONS: &[&[&str]] = &[
         "set t 1 px 9223372036854775807", "set t 1 exat 9223372036854775807", "getex t exat 9999999999", "getex t exat 1", "exists t",
     ],
     &[
-        "set d hello", "dump d", "restore e 0 x", "restore e -1 x", "restore e x x", "!restore d 0 x", "restore d 0 x replace", "restore e 0",
+        "set d hello", "~dump d", "restore e 0 x", "restore e -1 x", "restore e x x", "!restore d 0 x", "restore d 0 x replace", "restore e 0",
         "restore e 0 x foo", "set n 12", "!dump n", "dump absent",
     ],
     &[

@@ -13,11 +13,11 @@ pub fn compare(redis: &str, other: &str, seed: u64) -> usize {
     let (mut wires, mut rng) = ([redis, other].map(Wire::connect), Rng::new(seed));
     let (tag, mut different) = ("{watched}", 0);
     for _ in 0..COUNT / BATCH {
-        let mut draw = |n| match n % 4 {
+        let draw = |n| match n % 4 {
             0 => tagged(commands::command(&mut rng), tag),
             kind => collections::command(&mut rng, tag, kind == 1),
         };
-        let all = Vec::from_iter((0..BATCH).map(&mut draw).filter(|one| !overflows(one)));
+        let all = Vec::from_iter((0..BATCH).map(draw));
         let around = Vec::from_iter(all.iter().flat_map(|command| watching(command, tag)));
         let [theirs, ours] = wires.each_mut().map(|wire| wire.ask(&around));
         for (command, (theirs, ours)) in all.iter().zip(theirs.chunks(4).zip(ours.chunks(4))) {
@@ -31,12 +31,6 @@ pub fn compare(redis: &str, other: &str, seed: u64) -> usize {
         }
     }
     different
-}
-
-/// Redis 8.8 cuts such an index to 32 bits, and overwrites that element.
-fn overflows(command: &[Bytes]) -> bool {
-    let is_long = |index: i64| i32::try_from(index).is_err();
-    command[0] == "lset" && kv_redis::number::integer(&command[2]).is_some_and(is_long)
 }
 
 fn watching(command: &[Bytes], tag: &str) -> [Vec<Bytes>; 4] {

@@ -2,7 +2,7 @@
 //! the end are 0.
 
 use super::base::arguments::{Call, Parsed, integer, syntax};
-use super::base::op::{BitOperation, Op, Read, Span, Write, if_present, read};
+use super::base::op::{BitOperation, Op, Read, Span, Write, read};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("bitcount", -2, "readonly", (1, 1, 1), "read bitmap slow", "2.6.0", "bitmap", "Count set bits in a string")
         .like("T i,i|i,i,bit?")
         .using(&["RO access"])
-        .parsed(Level(2), |call| bit_count(call).or_else(|error| Ok(if_present(call.args, Some(0), error)))),
+        .parsed(Level(2), bit_count),
     command("bitop", -4, "write denyoom", (2, -1, 1), "write bitmap slow", "2.6.0", "bitmap", "Perform bitwise operations between strings")
         .like("8: diff|diff1|andor|one T T T? T?; and|or|xor T T T?; not T T")
         .using(&["OW update", "RO access"])
@@ -84,16 +84,11 @@ pub(crate) fn run_set_bit<K: KeyspaceMut>(
 fn bit_count(Call { args, .. }: Call) -> Parsed<Op> {
     let span = match args {
         [_] => None,
-        [_, start, end] | [_, start, end, _] => {
-            let (start, end) = (integer(start)?, integer(end)?);
-            // Of an empty span the unit is not looked at.
-            let empty = start < 0 && end < 0 && start > end;
-            Some(Span {
-                start,
-                end: Some(end),
-                bits: !empty && in_bits(args.get(3))?,
-            })
-        }
+        [_, start, end] | [_, start, end, _] => Some(Span {
+            start: integer(start)?,
+            end: Some(integer(end)?),
+            bits: in_bits(args.get(3))?,
+        }),
         _ => return syntax(),
     };
     Ok(Op::Read(Read::BitCount(args[0].clone(), span)))
@@ -144,10 +139,7 @@ fn bit_position(Call { args, .. }: Call) -> Parsed<Op> {
             end: args.get(1).map(|end| integer(end)).transpose()?,
         }))
     };
-    Ok(match span(&args[2..]) {
-        Ok(span) => Op::Read(Read::BitPosition(args[0].clone(), bit, span)),
-        Err(error) => if_present(args, Some(if bit { -1 } else { 0 }), error),
-    })
+    read(Read::BitPosition(args[0].clone(), bit, span(&args[2..])?))
 }
 
 /// `BITPOS`.

@@ -26,10 +26,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .control(Control::Reset),
     command("select", 2, "loading stale fast", (0, 0, 0), "fast connection", "1.0.0", "connection", "Change the selected database for the current connection")
         .local(Local::Select),
-    command("wait", 3, "noscript", (0, 0, 0), "slow connection", "3.0.0", "generic", "Wait for the synchronous replication of all the write commands sent in the context of the current connection")
+    command("wait", 3, "", (0, 0, 0), "slow connection", "3.0.0", "generic", "Wait for the synchronous replication of all the write commands sent in the context of the current connection")
         .tips("request_policy:all_shards response_policy:agg_min")
         .local(Local::Wait),
-    command("waitaof", 4, "noscript", (0, 0, 0), "slow connection", "7.2.0", "generic", "Count the disks that are sure to have the connection's writes")
+    command("waitaof", 4, "", (0, 0, 0), "slow connection", "7.2.0", "generic", "Count the disks that are sure to have the connection's writes")
         .tips("request_policy:all_shards response_policy:agg_min")
         .local(Local::WaitAof),
 ];

@@ -1,7 +1,7 @@
 //! What hashes, sets and sorted sets do in the same way: scans, and drawing members.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{CommandResult, Cx, array, bulks, fail, is, score, symmetric};
+use super::base::context::{CommandResult, Cx, array, bulks, fail, is, symmetric};
 use super::base::executor::{Function, Revision};
 use super::base::operation::Level;
 use crate::collection::Collection;
@@ -9,7 +9,7 @@ use crate::collection::sorted::score_in;
 use crate::collection::table::{CURSOR_BITS, HASH_BITS, Pair, pair};
 use crate::collection::tree::Item;
 use crate::level::{FURTHER_OPTIONS, SHORT_CURSORS};
-use crate::{Kind, Reply, double, number};
+use crate::{Kind, Reply, number};
 use std::collections::BTreeSet;
 use world::glob;
 
@@ -105,7 +105,7 @@ pub(super) fn scan_with(cx: &Cx, kind: Kind, is_new: bool) -> CommandResult<Repl
             words.push(name);
             match shown {
                 Kind::Hash => words.push(value),
-                Kind::SortedSet => words.push(double::text(score_in(&value)?).into()),
+                Kind::SortedSet => words.push(cx.score_text(score_in(&value)?).into()),
                 _ => {}
             }
         }
@@ -172,7 +172,7 @@ pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> CommandResult<R
         return Ok(bulks(drawn.into_iter().map(|one| one.0)));
     }
     let shown = |(name, value): Pair| match kind {
-        Kind::SortedSet => Ok([Reply::Bulk(name), score(score_in(&value)?)]),
+        Kind::SortedSet => Ok([Reply::Bulk(name), cx.score(score_in(&value)?)]),
         _ => Ok([name, value].map(Reply::Bulk)),
     };
     Ok(cx.pairs(

@@ -65,9 +65,9 @@ const COMMAND: &[Command] = &[
     command("command|docs", -2, "loading stale", (0, 0, 0), "slow connection", "7.0.0", "server", "Say what commands do")
         .tips("nondeterministic_output_order")
         .local(Local::Command(Query::Docs)),
-    command("command|getkeys", -4, "loading stale", (0, 0, 0), "slow connection", "2.8.13", "server", "Find the keys among a command's arguments")
+    command("command|getkeys", -3, "loading stale", (0, 0, 0), "slow connection", "2.8.13", "server", "Find the keys among a command's arguments")
         .local(Local::Command(Query::GetKeys)),
-    command("command|getkeysandflags", -4, "loading stale", (0, 0, 0), "slow connection", "7.0.0", "server", "Find the keys among a command's arguments, and what it does with each")
+    command("command|getkeysandflags", -3, "loading stale", (0, 0, 0), "slow connection", "7.0.0", "server", "Find the keys among a command's arguments, and what it does with each")
         .local(Local::Command(Query::GetKeysAndFlags)),
     command("command|help", 2, "loading stale", (0, 0, 0), "slow connection", "5.0.0", "server", "List the subcommands")
         .local(Local::Help),

@@ -1,13 +1,14 @@
 //! Ranges of sorted sets. Each becomes a range of ranks first.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{CommandResult, Cx, bulks, fail, int, score};
+use super::base::context::{CommandResult, Cx, bulks, fail, int};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
 use crate::collection::sorted::{Scored, scored};
 use crate::collection::tree::Item;
+use crate::level::SHORTEST_SCORES;
 use crate::limits::{positions, window};
 use crate::{Reply, double};
 use bytes::Bytes;
@@ -23,13 +24,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("7: N n n")
         .using(&["RO access"]).executed(Level(3), |cx| count(cx, By::Name)),
     command("zrange", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.2.0", "sorted-set", "Return the members between two ranks, scores or names")
-        .like("7: Z i i withscores?; 7: Z r r byscore rev? limit,i,i? withscores?; 7: Z 0 -1 withscores")
+        .like("7: Z i i withscores?; 7: Z r r byscore rev? limit,i,i? withscores?; 7: Z 0 -1 withscores").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, None)),
     command("zrangebylex", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.8.9", "sorted-set", "Return the members between two names")
         .like("7: N n n limit,i,i?")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Name, false)))),
     command("zrangebyscore", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.0.5", "sorted-set", "Return the members between two scores")
-        .like("7: Z r r withscores~ limit,i,i~")
+        .like("7: Z r r withscores~ limit,i,i~").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Score, false)))),
     command("zrangestore", -5, "write denyoom", (1, 2, 1), "write sortedset slow", "6.2.0", "sorted-set", "Store what ZRANGE returns")
         .like("7: Z Z 0|1|i -1|i rev?").copies()
@@ -44,13 +45,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("7: Z r r")
         .using(&["RW delete"]).executed(Level(3), |cx| remove(cx, By::Score)),
     command("zrevrange", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.2.0", "sorted-set", "ZRANGE from the highest")
-        .like("7: Z i i withscores?")
+        .like("7: Z i i withscores?").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Rank, true)))),
     command("zrevrangebylex", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.8.9", "sorted-set", "ZRANGEBYLEX from the highest")
         .like("7: N n n limit,i,i?")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Name, true)))),
     command("zrevrangebyscore", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.2.0", "sorted-set", "ZRANGEBYSCORE from the highest")
-        .like("7: Z r r withscores~ limit,i,i~")
+        .like("7: Z r r withscores~ limit,i,i~").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Score, true)))),
 ];
 
@@ -210,7 +211,7 @@ pub(super) fn store(
 pub(super) fn shown(cx: &Cx, members: Vec<Scored>, with_scores: bool) -> Reply {
     let members = members.into_iter();
     match with_scores {
-        true => cx.pairs(members.map(|(member, own)| [Reply::Bulk(member), score(own)])),
+        true => cx.pairs(members.map(|(member, own)| [Reply::Bulk(member), cx.score(own)])),
         false => bulks(members.map(|one| one.0)),
     }
 }

@@ -1,9 +1,7 @@
 //! Single members of sorted sets, and pops.
 
 use super::base::arguments::{Options, syntax, wrong_number};
-use super::base::context::{
-    CommandResult, Cx, array, each, fail, float, how_many, int, is, score, tally,
-};
+use super::base::context::{CommandResult, Cx, array, each, fail, float, how_many, int, is, tally};
 use super::base::executor::{Function, Revision};
 use super::base::movable::Movable;
 use super::base::operation::Level;
@@ -13,7 +11,7 @@ use super::members;
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
 use crate::collection::db::for_each;
-use crate::level::FURTHER_OPTIONS;
+use crate::level::{FURTHER_OPTIONS, SHORTEST_SCORES};
 use crate::limits::window;
 use crate::{Reply, database};
 use bytes::Bytes;
@@ -23,52 +21,52 @@ use smallvec::SmallVec;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("bzmpop", -5, "write blocking movablekeys", (0, 0, 0), "write sortedset slow blocking", "7.0.0", "sorted-set", "ZMPOP that waits for a member")
-        .like("0.01 2 Z Z min|max count,i?")
+        .like("0.01 2 Z Z min|max count,i?").corrected_in(SHORTEST_SCORES)
         .movable("RW access delete", Movable::Counted(2)).returns_elements().waits(Wait::MultiPop(SortedSet))
         .executed(Level(3), |cx| pop_many(cx, 1)),
     command("bzpopmax", -3, "write blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the highest member of one of some sorted sets, or wait for one")
-        .like("Z Z? 0.01")
+        .like("Z Z? 0.01").corrected_in(SHORTEST_SCORES)
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
         .executed(Level(3), |cx| pop_any(cx, true)),
     command("bzpopmin", -3, "write blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the lowest member of one of some sorted sets, or wait for one")
-        .like("Z Z? 0.01")
+        .like("Z Z? 0.01").corrected_in(SHORTEST_SCORES)
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
         .executed(Level(3), |cx| pop_any(cx, false)),
     command("zadd", -4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Set the scores of members")
-        .like("7: Z f,m+; 7: Z f,m+; 7: Z nx|xx~ gt|lt~ ch~ incr~ f m; 7: N 0,m+; 8: Z -7|0|2|2.5|40 m")
+        .like("7: Z f,m+; 7: Z f,m+; 7: Z nx|xx~ gt|lt~ ch~ incr~ f m; 7: N 0,m+; 8: Z -7|0|2|2.5|40 m").corrected_in(SHORTEST_SCORES)
         .using(&["RW update"]).executed(Level(3), |cx| add(cx, false)),
     command("zcard", 2, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Count the members")
         .like("7: Z")
         .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(SortedSet)?.len()))),
     command("zincrby", 4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Add to the score of a member")
-        .like("7: Z f m")
+        .like("7: Z f m").corrected_in(SHORTEST_SCORES)
         .using(&["RW access update"]).executed(Level(3), |cx| add(cx, true)),
     command("zmpop", -4, "write movablekeys", (0, 0, 0), "write sortedset slow", "7.0.0", "sorted-set", "Take members from the first sorted set that has any")
-        .like("7: 2 Z Z min|max count,i?")
+        .like("7: 2 Z Z min|max count,i?").corrected_in(SHORTEST_SCORES)
         .movable("RW access delete", Movable::Counted(1)).returns_elements()
         .executed(Level(3), |cx| pop_many(cx, 0)),
     command("zmscore", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "6.2.0", "sorted-set", "Return the scores of some members")
-        .like("7: Z m+")
+        .like("7: Z m+").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"]).executed(Level(3), scores),
     command("zpopmax", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the highest members")
-        .like("7: Z i?")
+        .like("7: Z i?").corrected_in(SHORTEST_SCORES)
         .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, true)),
     command("zpopmin", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the lowest members")
-        .like("7: Z i?")
+        .like("7: Z i?").corrected_in(SHORTEST_SCORES)
         .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, false)),
     command("zrandmember", -2, "readonly", (1, 1, 1), "read sortedset slow", "6.2.0", "sorted-set", "Draw members")
-        .like("~: Z 9999 withscores?")
+        .like("~: Z 9999 withscores?").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"]).tips("nondeterministic_output").draws()
         .executed(Level(3), |cx| members::random(cx, SortedSet, Some("withscores"))),
     command("zrank", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members below one")
-        .like("7: Z m; 8: Z m withscore")
+        .like("7: Z m; 8: Z m withscore").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"])
         .revised(Level(3), |cx| rank(cx, false), &[with_score(|cx| rank_and_score(cx, false))]),
     command("zrem", -3, "write fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Remove members")
         .like("7: Z m+")
         .using(&["RW delete"]).executed(Level(3), remove),
     command("zrevrank", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members above one")
-        .like("7: Z m; 8: Z m withscore")
+        .like("7: Z m; 8: Z m withscore").corrected_in(SHORTEST_SCORES)
         .using(&["RO access"])
         .revised(Level(3), |cx| rank(cx, true), &[with_score(|cx| rank_and_score(cx, true))]),
     command("zscan", -3, "readonly", (1, 1, 1), "read sortedset slow", "2.8.0", "sorted-set", "Return the members in steps")
@@ -79,8 +77,8 @@ pub(super) const COMMANDS: &[Command] = &[
             members::short_cursors(|cx| members::scan_with(cx, SortedSet, true)),
         ]),
     command("zscore", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Return the score of a member")
-        .like("7: Z m")
-        .using(&["RO access"]).returns_a_number().executed(Level(3), |cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
+        .like("7: Z m").corrected_in(SHORTEST_SCORES)
+        .using(&["RO access"]).returns_a_number().executed(Level(3), |cx| score_of(cx, &cx.open(SortedSet)?, &cx.args[1])),
 ];
 
 /// The members that a command names, with their scores.
@@ -149,7 +147,7 @@ impl Adding {
         }
         set.save_changed(changed, if self.increments { "zincr" } else { "zadd" })?;
         Ok(match self.increments {
-            true => last.map_or(Reply::Null, score),
+            true => last.map_or(Reply::Null, |last| cx.score(last)),
             false => int(if self.counts_changes { changed } else { added }),
         })
     }
@@ -185,13 +183,13 @@ fn remove(cx: &Cx) -> CommandResult<Reply> {
     set.save_changed(removed, "zrem")
 }
 
-fn score_of(set: &Collection<'_>, member: &[u8]) -> CommandResult<Reply> {
-    Ok(set.score(member)?.map_or(Reply::Null, score))
+fn score_of(cx: &Cx, set: &Collection<'_>, member: &[u8]) -> CommandResult<Reply> {
+    Ok(set.score(member)?.map_or(Reply::Null, |own| cx.score(own)))
 }
 
 fn scores(cx: &Cx) -> CommandResult<Reply> {
     let set = cx.open(SortedSet)?;
-    each(&cx.args[1..], |member| score_of(&set, member))
+    each(&cx.args[1..], |member| score_of(cx, &set, member))
 }
 
 fn rank(cx: &Cx, reverse: bool) -> CommandResult<Reply> {
@@ -219,17 +217,19 @@ const fn with_score(run: Function) -> Revision {
 
 fn rank_and_score(cx: &Cx, reverse: bool) -> CommandResult<Reply> {
     match &cx.args[2..] {
+        [] => return rank(cx, reverse),
         [option] if is(option, "withscore") => {}
         [_] => return syntax(),
         _ => return Err(wrong_number(cx.name())),
     }
     Ok(match cx.open(SortedSet)?.score(&cx.args[1])? {
-        Some(own) => array([rank(cx, reverse)?, score(own)]),
+        Some(own) => array([rank(cx, reverse)?, cx.score(own)]),
         None => Reply::NullArray,
     })
 }
 
 fn take(
+    cx: &Cx,
     mut set: Collection<'_>,
     highest: bool,
     count: u64,
@@ -241,15 +241,15 @@ fn take(
     )?;
     Ok(taken
         .into_iter()
-        .map(|(member, own)| [Reply::Bulk(member), score(own)]))
+        .map(|(member, own)| [Reply::Bulk(member), cx.score(own)]))
 }
 
 fn pop(cx: &Cx, highest: bool) -> CommandResult<Reply> {
     match &cx.args[1..] {
-        [] => Ok(array(take(cx.open(SortedSet)?, highest, 1)?.flatten())),
+        [] => Ok(array(take(cx, cx.open(SortedSet)?, highest, 1)?.flatten())),
         [count] => {
             let count = how_many(count)?;
-            Ok(cx.pairs(take(cx.open(SortedSet)?, highest, count)?))
+            Ok(cx.pairs(take(cx, cx.open(SortedSet)?, highest, count)?))
         }
         _ => syntax(),
     }
@@ -262,7 +262,7 @@ fn pop_any(cx: &Cx, highest: bool) -> CommandResult<Reply> {
     Ok(array(
         [database::shown(key)]
             .into_iter()
-            .chain(take(set, highest, 1)?.flatten()),
+            .chain(take(cx, set, highest, 1)?.flatten()),
     ))
 }
 
@@ -273,6 +273,6 @@ fn pop_many(cx: &Cx, from: usize) -> CommandResult<Reply> {
     };
     Ok(array([
         database::shown(key),
-        array(take(set, highest, count)?.map(array)),
+        array(take(cx, set, highest, count)?.map(array)),
     ]))
 }

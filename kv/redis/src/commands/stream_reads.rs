@@ -12,7 +12,7 @@ use super::stream_groups::{end_dry_run, is_seen_lately, no_key_or_group, see_con
 use super::stream_lags::Lags;
 use super::streams::{all_shown, parse_id, shown, shown_id};
 use crate::collection::stream::{ALL, Entry, Group, Id, Pending, Stream};
-use crate::level::{CORRECTED_STREAMS, FURTHER_OPTIONS};
+use crate::level::{CORRECTED_STREAMS, FURTHER_OPTIONS, REWORDED_STREAM_ERRORS};
 use crate::polls::is_empty_list;
 use crate::{Kind, Reply, database};
 use bytes::Bytes;
@@ -22,11 +22,11 @@ use std::time::Duration;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xread", -4, "readonly blocking movablekeys", (0, 0, 0), "read stream slow blocking", "5.0.0", "stream", "Return the entries behind an id of each stream, or wait for one")
-        .like("7: count,i? streams X X d|$ d; 8: streams X +")
+        .like("7: count,i? streams X X d|$ d; 8: streams X +").corrected_in(REWORDED_STREAM_ERRORS)
         .movable("RO access", Movable::Streams(1)).dated().returns_elements().waits(Wait::Entries)
         .revised(Level(3), read, &[Revision::of_options(is_new, read)]),
     command("xreadgroup", -7, "write blocking movablekeys", (0, 0, 0), "write stream slow blocking", "5.0.0", "stream", "XREAD for a consumer of a group")
-        .like("7: group g|h u|v count,i~ noack~ streams X >|>|d; 8: group g|h u|v count,i~ noack~ streams X >")
+        .like("7: group g|h u|v count,i~ noack~ streams X >|>|d; 8: group g|h u|v count,i~ noack~ streams X >").corrected_in(REWORDED_STREAM_ERRORS)
         .movable("RO access", Movable::Streams(4)).dated().returns_elements().waits(Wait::Entries)
         .revised(Level(3), read, &[Revision::of_options(is_new, read), Revision::corrected(read)]),
 ];
@@ -35,6 +35,12 @@ pub(super) const COMMANDS: &[Command] = &[
 fn is_new(args: &[Bytes]) -> bool {
     let parsed = Reading::parse(args, true, true).or_else(|_| Reading::parse(args, false, true));
     parsed.is_ok_and(|reading| reading.claim.is_some() || reading.ids.iter().any(|id| id == "+"))
+}
+
+fn unbalanced(command: &str, symbols: &str) -> Reply {
+    Reply::error(format_args!(
+        "Unbalanced {command} list of streams: for each stream key an ID or {symbols} must be specified."
+    ))
 }
 
 /// The arguments of both.
@@ -96,9 +102,7 @@ impl Reading<'_> {
             }
         }
         if options.rest.len() % 2 == 1 {
-            return fail(
-                "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-            );
+            return Err(unbalanced("XREAD", "'$'"));
         } else if in_group && reading.group.is_none() {
             return fail("Missing GROUP option for XREADGROUP");
         }
@@ -108,18 +112,26 @@ impl Reading<'_> {
 
     /// The id behind which a stream is read. `None`: the last one that its group has delivered.
     fn start(&self, cx: &Cx, key: &Bytes, id: &Bytes) -> CommandResult<Option<Id>> {
-        if cx.attempt() == Attempt::Again && cx.kind(key)? != Some(Kind::Stream) {
+        let has_waited = cx.attempt() == Attempt::Again;
+        let is_reworded = cx.has_level(REWORDED_STREAM_ERRORS);
+        if has_waited
+            && !(is_reworded && self.group.is_some())
+            && cx.kind(key)? != Some(Kind::Stream)
+        {
             let gone = || Reply::Error("UNBLOCKED the stream key no longer exists".into());
             return self.group.map_or(Ok(None), |_| Err(gone()));
         }
         let stream = Stream::open(cx.db, key)?;
         match (self.group, &id[..]) {
-            (Some((group, _)), _) if stream.group(group)?.is_none() => Err(match cx.attempt() {
-                Attempt::Again => Reply::Error(
-                    "NOGROUP the consumer group this client was blocked on no longer exists".into(),
-                ),
-                _ => no_key_or_group(key, group, " in XREADGROUP with GROUP option"),
-            }),
+            (Some((group, _)), _) if stream.group(group)?.is_none() => {
+                Err(match has_waited && !is_reworded {
+                    true => Reply::Error(
+                        "NOGROUP the consumer group this client was blocked on no longer exists"
+                            .into(),
+                    ),
+                    false => no_key_or_group(key, group, " in XREADGROUP with GROUP option"),
+                })
+            }
             (None, b"$") => Ok(Some(stream.totals.last)),
             (None, b"+") if cx.has_level(FURTHER_OPTIONS) => {
                 Ok(Some(match stream.entries(ALL, 1, true)?.pop() {
@@ -301,7 +313,12 @@ impl Reading<'_> {
 }
 
 fn read(cx: &Cx) -> CommandResult<Reply> {
-    let reading = Reading::parse(cx.args, cx.signature.writes, cx.has_level(FURTHER_OPTIONS))?;
+    let reading = Reading::parse(cx.args, cx.signature.writes, cx.has_level(FURTHER_OPTIONS));
+    let reading = reading.map_err(|error| match cx.signature.writes {
+        _ if !cx.has_level(REWORDED_STREAM_ERRORS) || error != unbalanced("XREAD", "'$'") => error,
+        true => unbalanced("'xreadgroup'", "'>'"),
+        false => unbalanced("'xread'", "'$'"),
+    })?;
     let keys = cx.movable_keys();
     let starts = keys
         .iter()

@@ -263,7 +263,7 @@ fn get_and_expire(Call { args, clock, .. }: Call) -> Parsed<Op> {
     Ok(match lifetime {
         Some((unit, given)) => match unit.lifetime(given, clock, "getex") {
             Ok(lifetime) => Op::Write(Write::GetExpire(key, lifetime)),
-            Err(error) => if_present(args, None, error),
+            Err(error) => if_present(args, error),
         },
         None if persist => Op::Write(Write::GetExpire(key, Lifetime::Unlimited)),
         None => Op::Read(Read::Get(key)),

@@ -193,10 +193,17 @@ impl ClientState {
             (Action::Local(Local::Auth), [name, password]) => (&name[..], password, None),
             (Action::Local(Local::Hello), args) => {
                 // The options follow the version. `SETNAME`, the only other one, has one argument.
-                let is_auth = |at: &usize| args[*at].eq_ignore_ascii_case(b"auth");
-                let at = (1..args.len().saturating_sub(2)).step_by(2).find(is_auth)?;
-                let rest = [&args[..at], &args[at + 3..]].concat();
-                (&args[at + 1][..], &args[at + 2], Some(rest))
+                let (mut rest, mut options) = (args.get(..1)?.to_vec(), &args[1..]);
+                let mut last = None;
+                while !options.is_empty() {
+                    match options {
+                        [word, name, password, more @ ..] if word.eq_ignore_ascii_case(b"auth") => {
+                            (last, options) = (Some((&name[..], password)), more);
+                        }
+                        _ => rest.extend_from_slice(options.split_off(..options.len().min(2))?),
+                    }
+                }
+                (last?.0, last?.1, Some(rest))
             }
             _ => return None,
         };

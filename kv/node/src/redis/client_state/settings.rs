@@ -236,18 +236,19 @@ impl ClientState {
             };
             rest = options;
         }
+        // The last of each option holds, and none takes effect if another is wrong.
+        let (mut login, mut new_name) = (None, None);
         while let Some(option) = rest.first() {
             rest = match (&option.to_ascii_lowercase()[..], &rest[1..]) {
                 (b"auth", [user, password, more @ ..]) => {
-                    match self.auth(&[user.clone(), password.clone()]) {
-                        Reply::Error(error) => return Reply::Error(error),
-                        _ => more,
-                    }
+                    login = Some([user.clone(), password.clone()]);
+                    more
                 }
                 (b"setname", [name, more @ ..]) => {
-                    if let Err(error) = self.set_name(name) {
+                    if let Err(error) = check_name(name) {
                         return error;
                     }
+                    new_name = Some(name);
                     more
                 }
                 _ => {
@@ -255,6 +256,11 @@ impl ClientState {
                     return Reply::error(format_args!("Syntax error in HELLO option '{option}'"));
                 }
             };
+        }
+        if let Some(error @ Reply::Error(_)) = login.map(|login| self.auth(&login)) {
+            return error;
+        } else if let Some(Err(error)) = new_name.map(|name| self.set_name(name)) {
+            return error;
         }
         self.set_protocol(protocol);
         let version = if protocol == Protocol::V3 { 3 } else { 2 };
@@ -280,11 +286,7 @@ impl ClientState {
     }
 
     fn set_name(&mut self, name: &Bytes) -> Result<(), Reply> {
-        if !is_word(name) {
-            return Err(Reply::error(
-                "Client names cannot contain spaces, newlines or special characters.",
-            ));
-        }
+        check_name(name)?;
         lock(&self.client.info).name = Bytes::copy_from_slice(name);
         Ok(())
     }
@@ -353,6 +355,11 @@ impl ClientState {
             }
         }
     }
+}
+
+fn check_name(name: &[u8]) -> Result<(), Reply> {
+    let why = "Client names cannot contain spaces, newlines or special characters.";
+    is_word(name).then_some(()).ok_or_else(|| Reply::error(why))
 }
 
 /// Whether a text may be the name of a client or of its library.

@@ -8,7 +8,6 @@ use crate::redis::acl::{self, Denial};
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
-use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, Local, Parser, Remote};
 use kv_redis::{Keyspace, Op, Protocol, Reply, database};
@@ -143,6 +142,9 @@ impl Host<'_, '_> {
                     parts.map(|part| Reply::bulk(part.to_string())).into(),
                 ));
             }
+            // A script never waits, and no replica has its writes before it ends.
+            Action::Local(Local::Wait) => return Err(Reply::Integer(0)),
+            Action::Local(Local::WaitAof) => return Err(Reply::Array(vec![Reply::Integer(0); 2])),
             Action::Local(Local::Select) => {
                 self.database = database::parse(&request[1])?;
                 return Err(Reply::ok());
@@ -163,11 +165,6 @@ impl Host<'_, '_> {
             )));
         } else if self.is_full && row.has("denyoom") {
             return Err(crate::redis::fullness::out_of_memory());
-        } else if Blocking::of(&op).is_some_and(|of| of.kind == kv_redis::Kind::Stream) {
-            return Err(Reply::error(format!(
-                "{} command is not allowed with BLOCK option from scripts",
-                row.name
-            )));
         }
         self.is_full &= !row.has("write");
         Ok(op)

@@ -103,11 +103,12 @@ impl Keyless<'_, '_> {
 
     /// Like a flush, it changes the keys one by one.
     fn swap(&mut self, args: &[Bytes]) -> Result<Reply, String> {
-        let parse = |text: &Bytes, which| match kv_redis::number::integer(text) {
-            Some(_) => database::parse(text),
-            None => Err(Reply::error(format_args!("invalid {which} DB index"))),
-        };
-        let numbers = match (parse(&args[0], "first"), parse(&args[1], "second")) {
+        for (text, which) in args.iter().zip(["first", "second"]) {
+            if kv_redis::number::integer(text).is_none() {
+                return Ok(Reply::error(format_args!("invalid {which} DB index")));
+            }
+        }
+        let numbers = match (database::parse(&args[0]), database::parse(&args[1])) {
             (Ok(one), Ok(other)) if one == other => return Ok(Reply::ok()),
             (Ok(one), Ok(other)) => [one, other],
             (Err(error), _) | (_, Err(error)) => return Ok(error),

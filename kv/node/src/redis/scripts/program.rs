@@ -16,6 +16,7 @@ use kv_redis::table::{Killed, Library};
 use kv_redis::{Reply, Words, database};
 use kv_script::{Code, Invocation, Limits};
 use kv_thresholds::Threshold;
+use kv_wire::api::MAX_KEY;
 use kv_wire::api::{MAX_BATCH, Op, Outcome};
 use kv_wire::execute::{self, failed};
 use kv_wire::txn::workspace::{MissingData, Workspace};
@@ -88,7 +89,8 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// The keys that it names.
+    /// The keys that the step names. Some programs pass data among a script's keys. What is too
+    /// long for a key cannot exist, so it needs no lock.
     fn keys(&self) -> SmallVec<Bytes, 2> {
         match self {
             Step::Op(op) => op.key_list().into_iter().cloned().collect(),
@@ -100,6 +102,7 @@ impl Step {
                 .keys
                 .iter()
                 .map(|name| database::key(*database, name))
+                .filter(|key| kv_wire::api::check_key(key).is_ok())
                 .collect(),
             Step::Library(asked, _) => SmallVec::from_iter([library::key_of(*asked)]),
             Step::Share(_) => SmallVec::from_iter([library::key_of(Library::ScriptLoad)]),
@@ -111,7 +114,8 @@ impl Step {
     pub(super) fn is_light(&self) -> bool {
         match self {
             Step::Script { invocation, .. } => {
-                let args = invocation.args.iter().map(Bytes::len).sum::<usize>();
+                let data = invocation.keys.iter().filter(|key| key.len() > MAX_KEY);
+                let args = data.chain(&invocation.args).map(Bytes::len).sum::<usize>();
                 invocation.code.source.len() <= MAX_SOURCE && args <= Threshold::HeavyBytes.get()
             }
             Step::Op(op) => op.bytes() <= Threshold::HeavyBytes.get(),

@@ -5,6 +5,7 @@ use super::sent::{Attempt, Sent};
 use super::signature::Signature;
 use crate::collection::Collection;
 use crate::collection::db::{Db, for_each};
+use crate::level::SHORTEST_SCORES;
 use crate::{Kind, Protocol, Reply, double, number};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -74,6 +75,17 @@ impl<'a> Cx<'a> {
     /// Whether the request has come at the level of a revision, and so may have its options.
     pub(crate) fn has_level(&self, level: u32) -> bool {
         self.sent.stamp.level.0 >= level
+    }
+
+    pub(crate) fn score_text(&self, score: f64) -> String {
+        match self.has_level(SHORTEST_SCORES) {
+            true => double::score(score),
+            false => double::text(score),
+        }
+    }
+
+    pub(crate) fn score(&self, score: f64) -> Reply {
+        Reply::Double(self.score_text(score))
     }
 
     pub(crate) fn attempt(&self) -> Attempt {
@@ -201,10 +213,6 @@ pub(crate) fn float(text: &[u8]) -> CommandResult<f64> {
 
 pub(crate) fn int(number: impl Into<u64>) -> Reply {
     Reply::Integer(number.into() as i64)
-}
-
-pub(crate) fn score(score: f64) -> Reply {
-    Reply::Double(double::text(score))
 }
 
 pub(crate) fn array(replies: impl IntoIterator<Item = Reply>) -> Reply {

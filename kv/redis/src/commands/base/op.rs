@@ -343,13 +343,13 @@ pub(crate) fn write(write: Write) -> Parsed<Op> {
 }
 
 /// An error that Redis finds only when the key exists.
-pub(crate) fn if_present(args: &[Bytes], absent: Option<i64>, error: Reply) -> Op {
+pub(crate) fn if_present(args: &[Bytes], error: Reply) -> Op {
     let Reply::Error(error) = error else {
         unreachable!("parsing fails with an error");
     };
     Op::Read(Read::Refused {
         key: args[0].clone(),
-        absent,
+        absent: None,
         error,
     })
 }

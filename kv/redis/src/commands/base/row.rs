@@ -91,6 +91,8 @@ pub(crate) struct Row {
     row: Command,
     /// Only a command on collections keeps it.
     signature: Signature,
+    /// See [`Executor::corrected_in`].
+    corrected_in: Option<Level>,
 }
 
 /// Begins a row. The columns are the fields of [`Command`] with these names.
@@ -146,7 +148,12 @@ pub(crate) const fn command(
         roams: None,
         waits: None,
     };
-    Row { row, signature }
+    let corrected_in = None;
+    Row {
+        row,
+        signature,
+        corrected_in,
+    }
 }
 
 /// Whether a word is one of those in a list, which spaces separate.
@@ -247,7 +254,14 @@ impl Row {
         self.revised(level, run, &[])
     }
 
-    /// The same for a command to which later levels have added options or corrections.
+    /// The command's function asks whether it has this level, which corrects its result.
+    pub(crate) const fn corrected_in(mut self, level: u32) -> Row {
+        self.corrected_in = Some(Level(level));
+        self
+    }
+
+    /// The same as [`Row::executed`] for a command to which later levels have added options or
+    /// corrections.
     pub(crate) const fn revised(
         self,
         level: Level,
@@ -270,6 +284,7 @@ impl Row {
             level,
             run,
             revisions,
+            corrected_in: self.corrected_in,
         };
         self.logged(newest, Form::Words(executor))
     }
