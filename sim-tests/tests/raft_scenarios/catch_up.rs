@@ -266,6 +266,8 @@ async fn who_is_slower_than_the_clients_catches_up() {
         // More than is in flight to it.
         replica.keep_log_bytes = 128 << 10;
         replica.store.chunk_bytes = 1 << 20;
+        // From the disk, with one entry per read, even a near member is slower than the clients.
+        replica.cache_log_bytes = 256 << 10;
         // One entry per append: about eighty per second at this distance.
         replica.max_append_bytes = 1;
     });

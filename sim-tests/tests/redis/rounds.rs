@@ -283,10 +283,15 @@ async fn long_replies_on_hot_keys_share_their_entries() {
     .await;
 }
 
-/// Clients write two pairs of keys, until something happens to the first pair. Returns
+/// Clients write two pairs of keys for as long as some trouble `lasts` for the first pair. Returns
 /// how often a client of the second has waited for more than 100 ms, and for how long at most.
-async fn waits_of_strangers(pairs: [[String; 2]; 2], trouble: impl Future) -> (usize, Duration) {
-    let end = now() + Duration::from_secs(4);
+async fn waits_of_strangers(
+    pairs: [[String; 2]; 2],
+    trouble: impl Future,
+    lasts: Duration,
+) -> (usize, Duration) {
+    let begins = Duration::from_millis(300);
+    let end = now() + begins + lasts;
     let client = |n: usize, mut redis: Connection| {
         let [from, to] = &pairs[n % 2];
         let line = commands(&format!("mset {from} 1 {to} 2"));
@@ -306,7 +311,7 @@ async fn waits_of_strangers(pairs: [[String; 2]; 2], trouble: impl Future) -> (u
         }
     };
     let trouble = async {
-        sleep(Duration::from_millis(300)).await;
+        sleep(begins).await;
         trouble.await;
     };
     let address = |n| redis_address(RedisPort::Proxy, 1, 1 + n as u64 % 3);
@@ -345,7 +350,7 @@ async fn a_group_that_is_silent_holds_up_the_strangers_of_a_home_once() {
                 .into_iter()
                 .for_each(|key| cluster.nodes.pause(key))
         };
-        let (count, longest) = waits_of_strangers(pairs, pause).await;
+        let (count, longest) = waits_of_strangers(pairs, pause, Duration::from_millis(3700)).await;
         assert!(
             count <= 2 && longest < Duration::from_millis(2700),
             "{count} times, {longest:?}"
@@ -363,6 +368,7 @@ async fn a_lock_that_lasts_holds_up_the_strangers_of_a_home_once() {
     on(3, |cluster| async move {
         let [(_, _, a), (_, shard, b), (_, _, c)] = three_keys(&cluster).await;
         let (pairs, client) = ([[format!("{{{a}}}2"), b.clone()], [a, c]], cluster.client());
+        let lasts = Duration::from_millis(3700);
         let hold = async {
             let claim = Claim {
                 keys: [(b.clone().into(), false)].into(),
@@ -373,10 +379,10 @@ async fn a_lock_that_lasts_holds_up_the_strangers_of_a_home_once() {
                 .lock([(shard, claim)].into())
                 .await
                 .expect("its turn");
-            locked.during(sleep(Duration::from_secs(3))).await;
+            locked.during(sleep(lasts)).await;
             locked.release().await;
         };
-        let (count, longest) = waits_of_strangers(pairs, hold).await;
+        let (count, longest) = waits_of_strangers(pairs, hold, lasts).await;
         assert!(
             count == 1 && longest < Duration::from_millis(1500),
             "{count} times, {longest:?}"

@@ -59,7 +59,10 @@ async fn a_time_that_occurs_twice_gives_the_cut_whose_clocks_were_right() {
         }
         let at_ms = wrong.time_ms() + 1;
         let expected = right.iter().rfind(|cut| cut.time_ms() <= at_ms);
-        for (at_ms, cut) in [(at_ms, expected.expect("a cut")), (at_ms - 1, &wrong)] {
+        // The jump is a multiple of the cuts' period, so a right cut can have the very same time.
+        let twin = right.iter().find(|cut| cut.time_ms() == wrong.time_ms());
+        let exact = twin.unwrap_or(&wrong);
+        for (at_ms, cut) in [(at_ms, expected.expect("a cut")), (at_ms - 1, exact)] {
             let (_, found) = vault.extract(Some(at_ms)).await.expect("it is kept");
             assert_eq!(found.id, cut.manifest.id, "{jump_ms}");
         }
