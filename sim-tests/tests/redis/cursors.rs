@@ -13,7 +13,7 @@ fn batch(reply: Reply) -> (Vec<i64>, i64) {
         Reply::Array(pair) if let Reply::Bulk(text) = &pair[1] => kv_redis::number::integer(text),
         _ => None,
     };
-    match reply {
+    match &reply {
         Reply::Array(both) if let [Reply::Array(rows), id] = &both[..] => {
             (rows.iter().filter_map(value).collect(), number(id))
         }

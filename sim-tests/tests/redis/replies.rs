@@ -4,20 +4,28 @@ use super::counts::on;
 use super::search::is_error;
 use super::*;
 
+async fn check_score(level: u32, shown: &'static str) {
+    let cluster = at_level(level, 2).await;
+    let test = async move {
+        let mut redis = proxy(1).await;
+        let script = "eval return(redis.call('zscore','z','m')) 1 z";
+        for line in ["zincrby z 0.1 m", "zscore z m", script] {
+            assert_eq!(ask(&mut redis, line).await, Reply::bulk(shown), "{line}");
+        }
+        assert_eq!(ask(&mut redis, "zrank z m").await, Reply::Integer(0));
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
 #[simulated::test]
-async fn a_score_has_the_fewest_digits_from_level_6_on() {
-    for (level, shown) in [(5, "0.10000000000000001"), (6, "0.1")] {
-        let cluster = at_level(level, 2).await;
-        let test = async move {
-            let mut redis = proxy(1).await;
-            let script = "eval return(redis.call('zscore','z','m')) 1 z";
-            for line in ["zincrby z 0.1 m", "zscore z m", script] {
-                assert_eq!(ask(&mut redis, line).await, Reply::bulk(shown), "{line}");
-            }
-        };
-        cluster.nodes.run(test).await;
-        cluster.nodes.finish().await;
-    }
+async fn a_score_has_the_fewest_digits_at_level_6() {
+    check_score(6, "0.1").await;
+}
+
+#[simulated::test]
+async fn a_score_has_17_digits_at_level_5() {
+    check_score(5, "0.10000000000000001").await;
 }
 
 #[simulated::test]

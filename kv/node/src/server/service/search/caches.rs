@@ -5,6 +5,7 @@
 //! for due keys. No result depends on a cache: without one, a search scans the stored index.
 
 use crate::server::service::KvService;
+use ctrler_client::config::GroupId;
 use kv_machine::index_query::{Batch, Census, Cursor, DocumentState, IndexQuery};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
@@ -46,6 +47,10 @@ struct Slot {
     paused_until: Option<Instant>,
     /// The bytes of a document in the last load.
     document_bytes: usize,
+    /// Whether the last cache had to go for lack of memory.
+    lacks_room: bool,
+    /// Whether the log has said so.
+    is_reported: bool,
 }
 
 /// The caches of one server.
@@ -98,6 +103,22 @@ impl Slot {
     fn is_recent(&self) -> bool {
         self.searched.is_some_and(|at| at.elapsed() < RECENT)
     }
+
+    /// Whether a cache should be loaded now. Warns once if a searched index has no room for one.
+    fn is_wanted(&mut self, documents: usize, room: usize, group: GroupId) -> bool {
+        let needed = self.document_bytes * documents;
+        // The margin keeps a cache near the limit from being loaded again and again.
+        let is_fitting = !self.lacks_room || needed <= room - room / 4;
+        if !is_fitting && self.is_recent() && !std::mem::replace(&mut self.is_reported, true) {
+            let (needed, room) = (needed >> 20, room >> 20);
+            tracing::warn!(
+                group,
+                "searches of an index with {documents} documents are slower than they could be: its \
+                 cache needs about {needed} MiB, and {room} MiB are left for it. Raise --memory"
+            );
+        }
+        self.cached.is_none() && is_fitting && self.paused_until.is_none_or(|end| end <= now())
+    }
 }
 
 impl Caches {
@@ -138,8 +159,8 @@ impl Caches {
         for slot in slots {
             slot.cached.take_if(|cached| cached.watch.bytes().is_none());
             match bytes + slot.bytes() {
-                sum if sum <= self.limit => bytes = sum,
-                _ => slot.cached = None,
+                sum if sum <= self.limit || slot.cached.is_none() => bytes = sum,
+                _ => (slot.cached, slot.lacks_room) = (None, true),
             }
         }
     }
@@ -149,12 +170,7 @@ impl Caches {
         lock(&self.slots).retain(|id, _| census.sums.contains_key(id));
         for (id, definition) in census.definitions {
             let (documents, room) = (census.sums[&id].documents as usize, self.room(id));
-            let is_wanted = |slot: &mut Slot| {
-                // The margin keeps a cache near the limit from being loaded again and again.
-                let is_fitting = slot.document_bytes * documents <= room - room / 4;
-                let is_paused = slot.paused_until.is_some_and(|end| now() < end);
-                slot.cached.is_none() && is_fitting && !is_paused
-            };
+            let is_wanted = |slot: &mut Slot| slot.is_wanted(documents, room, service.group);
             if documents < Threshold::CachedDocuments.get()
                 || !is_wanted(lock(&self.slots).entry(id).or_default())
             {
@@ -169,17 +185,10 @@ impl Caches {
                 continue;
             };
             slot.document_bytes = cache.size().div_ceil(cache.documents().max(1));
+            (slot.lacks_room, slot.is_reported) = (!is_whole, false);
             if is_whole {
                 world::mark!("search: a leader has loaded an index into its cache");
                 slot.cached = Some(cached);
-            } else {
-                let (needs, has) = ((slot.document_bytes * documents) >> 20, self.limit >> 20);
-                tracing::warn!(
-                    group = service.group,
-                    "searches of an index with {documents} documents are slower than they could \
-                     be: its cache needs about {needs} MiB, and all caches of indexes share {has} \
-                     MiB. Raise --memory"
-                );
             }
         }
     }
