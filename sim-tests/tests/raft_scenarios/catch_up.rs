@@ -318,6 +318,7 @@ async fn who_is_slower_than_the_clients_catches_up() {
             "{usual} writes in a second, then {after}"
         );
         assert_eq!(c.status(leader).expect("up").writes_limited, None);
+        assert_eq!(installs.load(Ordering::Relaxed), 1, "it keeps up");
 
         done.store(true, Ordering::Relaxed);
         for writer in writers {

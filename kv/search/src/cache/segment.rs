@@ -200,7 +200,7 @@ impl Segment {
             numbers[*at][*old] = Some(new as Number);
         }
         let (mut fields, mut expiries) = (Vec::new(), Vec::new());
-        for field in 0..parts[0].segment.fields.len() {
+        for (field, _) in parts[0].segment.fields.iter().enumerate() {
             let of = |at: usize| &parts[at].segment.fields[field];
             let (mut column, mut postings) = (Column::default(), Postings::new());
             column.present.grow(sources.len());
