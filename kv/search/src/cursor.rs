@@ -3,9 +3,8 @@
 
 use crate::arguments::Arguments;
 use crate::document::Row;
-use crate::{CommandResult, fail, reply, shown};
+use crate::{CommandResult, fail, shown};
 use bytes::Bytes;
-use kv_redis::{Protocol, Reply};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -45,8 +44,8 @@ pub struct Cursor {
 /// The rows of one reply.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct CursorBatch {
-    total: u64,
-    rows: Vec<Row>,
+    pub(crate) total: u64,
+    pub(crate) rows: Vec<Row>,
     /// Whether the cursor has further rows.
     pub has_more: bool,
 }
@@ -126,13 +125,5 @@ impl Cursor {
     /// The approximate bytes of the cursor in memory.
     pub fn size(&self) -> usize {
         size_of::<Cursor>() + self.bytes + self.rows.capacity() * size_of::<Row>()
-    }
-}
-
-impl CursorBatch {
-    /// The reply to a read of the cursor with this id.
-    pub fn reply(self, id: u64, protocol: Protocol) -> Reply {
-        let next = Reply::Integer(if self.has_more { id as i64 } else { 0 });
-        Reply::Array(vec![reply::of_rows(self.total, self.rows, protocol), next])
     }
 }

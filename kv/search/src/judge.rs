@@ -267,7 +267,8 @@ impl<'a> Judge<'a> {
             let term = &self.request.query.words[word];
             let each = (self.texts(fields))
                 .filter_map(|(section, weight, _)| Some(weight * section.find(term)?.1 as f64));
-            TermScorer::of_word(self.request, counts, word).score(each.sum(), self.entry.words())
+            TermScorer::of_word(self.request.scorer, counts, word)
+                .score(each.sum(), self.entry.words())
         };
         match node {
             Node::And(children) | Node::Or(children) => {
@@ -286,7 +287,8 @@ impl<'a> Judge<'a> {
                         (section.terms()).filter(|(w, _)| !text::is_stem(w) && pattern.matches(w));
                     matched.map(move |(_, count)| weight * count as f64)
                 });
-                TermScorer::of_pattern(self.request, counts).score(each.sum(), self.entry.words())
+                TermScorer::of_pattern(self.request.scorer, counts)
+                    .score(each.sum(), self.entry.words())
             }
             _ => 0.0,
         }

@@ -9,7 +9,7 @@
 //! which a key expires.
 
 use crate::CommandResult;
-use crate::cache::Counted;
+use crate::cache::counted::Counted;
 use crate::document::{Rank, Value};
 use crate::messages::{Hit, Summary};
 use crate::request::{Output, Request};

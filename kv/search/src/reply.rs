@@ -7,7 +7,7 @@
 
 use crate::CommandResult;
 use crate::columns::Source;
-use crate::cursor::{Cursor, CursorOptions};
+use crate::cursor::{Cursor, CursorBatch, CursorOptions};
 use crate::document::{Row, Value, print};
 use crate::messages::Hit;
 use crate::request::{Output, Page, Request};
@@ -83,8 +83,16 @@ impl ScatterGather {
     }
 }
 
+impl CursorBatch {
+    /// The reply to a read of the cursor with this id.
+    pub fn reply(self, id: u64, protocol: Protocol) -> Reply {
+        let next = Reply::Integer(if self.has_more { id as i64 } else { 0 });
+        Reply::Array(vec![of_rows(self.total, self.rows, protocol), next])
+    }
+}
+
 /// The reply to `FT.AGGREGATE` that has these rows.
-pub(crate) fn of_rows(total: u64, rows: Vec<Row>, protocol: Protocol) -> Reply {
+fn of_rows(total: u64, rows: Vec<Row>, protocol: Protocol) -> Reply {
     let result = |row: Row| vec![("extra_attributes", row.reply())];
     reply(total, rows.into_iter().map(result).collect(), protocol)
 }

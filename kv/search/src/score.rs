@@ -1,7 +1,6 @@
 //! The scores of text: two variants of BM25, as Redis computes them.
 
 use crate::messages::Counts;
-use crate::request::Request;
 
 /// The parameter for how quickly repetitions of a term stop adding to the score.
 const K1: f64 = 1.2;
@@ -31,15 +30,15 @@ pub(crate) struct TermScorer {
 
 impl TermScorer {
     /// For the word at this position of [`Query::words`](crate::query::Query::words).
-    pub(crate) fn of_word(request: &Request, counts: &Counts, word: usize) -> TermScorer {
+    pub(crate) fn of_word(scorer: Scorer, counts: &Counts, word: usize) -> TermScorer {
         let with_term = counts.with_word.get(word).copied().unwrap_or(0);
-        TermScorer::new(request.scorer, counts, with_term)
+        TermScorer::new(scorer, counts, with_term)
     }
 
     /// The words that a pattern matches have not been counted. They are scored as one common word,
     /// which half of all documents contain.
-    pub(crate) fn of_pattern(request: &Request, counts: &Counts) -> TermScorer {
-        TermScorer::new(request.scorer, counts, counts.documents / 2)
+    pub(crate) fn of_pattern(scorer: Scorer, counts: &Counts) -> TermScorer {
+        TermScorer::new(scorer, counts, counts.documents / 2)
     }
 
     fn new(scorer: Scorer, counts: &Counts, with_term: u64) -> TermScorer {

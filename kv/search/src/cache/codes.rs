@@ -5,7 +5,7 @@
 //! into SIMD instructions. By the Cauchy-Schwarz inequality it differs from `x · q` by at most
 //! `(|x| + |e|) |f| + |e| |q|`. The bounds also allow for the rounding in [`Space::distance`].
 
-use super::segment::span;
+use super::span;
 use crate::vector::{Metric, Space};
 
 /// Distances of longer vectors may overflow, so they have no bounds.

@@ -227,7 +227,7 @@ impl<'a> Evaluation<'a> {
             Node::Word(fields, forms, _) => (fields, forms.clone()),
             Node::Phrase(fields, words, first) => (fields, (*first..first + words.len()).collect()),
             Node::Like(fields, pattern) => {
-                let scorer = TermScorer::of_pattern(request, counts);
+                let scorer = TermScorer::of_pattern(request.scorer, counts);
                 let terms = |column: &Column| words_like(column, pattern).collect();
                 self.add_scores(&mut sums, matches, fields, &terms, scorer);
                 return sums;
@@ -235,7 +235,7 @@ impl<'a> Evaluation<'a> {
             _ => return sums,
         };
         for word in words {
-            let scorer = TermScorer::of_word(request, counts, word);
+            let scorer = TermScorer::of_word(request.scorer, counts, word);
             let terms = |of: &Column| Vec::from_iter(of.terms.find(&request.query.words[word]));
             self.add_scores(&mut sums, matches, fields, &terms, scorer);
         }

@@ -10,11 +10,11 @@
 //! is a snapshot.
 
 mod codes;
+pub(crate) mod counted;
 mod evaluation;
 mod segment;
 mod selection;
 
-pub(crate) use selection::Counted;
 pub use selection::{Candidates, Selection};
 
 use crate::definition::Type;
@@ -26,6 +26,7 @@ use kv_redis::Deadline;
 use kv_thresholds::Threshold;
 use segment::Segment;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The fewest segments that are merged at a time.
@@ -80,6 +81,11 @@ impl Part {
         }
         found.is_some()
     }
+}
+
+/// The range of item `number`, among items that follow each other and have these ends.
+fn span(ends: &[u32], number: usize) -> Range<usize> {
+    number.checked_sub(1).map_or(0, |last| ends[last] as usize)..ends[number] as usize
 }
 
 /// Removes a key from the one part in which it is alive. Returns whether there was one.

@@ -2,13 +2,12 @@
 //! are numbered in the order of their keys.
 
 use super::codes::Codes;
-use super::{Part, Stored};
+use super::{Part, Stored, span};
 use crate::definition::{Definition, Type};
 use crate::document::Value;
 use fixedbitset::FixedBitSet;
 use kv_redis::Deadline;
 use std::collections::HashMap;
-use std::ops::Range;
 
 /// The number of a document in its segment.
 type Number = u16;
@@ -58,11 +57,6 @@ pub(super) struct Column {
 
 /// The postings of a [`Column`] under construction, by their terms.
 type Postings<'a> = HashMap<&'a [u8], Vec<(Number, u8)>>;
-
-/// The range of item `number`, among items that follow each other and have these ends.
-pub(super) fn span(ends: &[u32], number: usize) -> Range<usize> {
-    number.checked_sub(1).map_or(0, |last| ends[last] as usize)..ends[number] as usize
-}
 
 impl Strings {
     fn new<'a>(sorted: impl Iterator<Item = &'a [u8]> + Clone) -> Strings {

@@ -6,6 +6,7 @@
 //! of these can be among the best k.
 
 use super::codes::ProbeCode;
+use super::counted::Counted;
 use super::evaluation::Evaluation;
 use super::{Cache, Part};
 use crate::columns::Source;
@@ -43,10 +44,6 @@ struct Order {
     by: Measure,
     descends: bool,
 }
-
-/// The matches that a search has counted from the cache, and not judged.
-#[derive(Default)]
-pub(crate) struct Counted(Vec<Part>);
 
 /// The keys that a search has to look up and judge.
 pub struct Candidates {
@@ -232,7 +229,7 @@ impl Selection {
         let work = evaluation.work + matches.count_ones(..);
         self.probes = probes;
         if request.query.nearest.is_none() && !matches.is_clear() {
-            self.counted.0.push(part.with(matches));
+            self.counted.add(part.with(matches));
         }
         self.candidates.parts.push(part.with(candidates));
         work
@@ -312,16 +309,5 @@ impl Candidates {
             self.parts.pop_if(|part| part.live.is_clear());
         }
         keys
-    }
-}
-
-impl Counted {
-    pub(crate) fn len(&self) -> usize {
-        self.0.iter().map(|part| part.count).sum()
-    }
-
-    /// Takes a key out. Returns whether it was counted.
-    pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
-        super::remove(&mut self.0, key)
     }
 }

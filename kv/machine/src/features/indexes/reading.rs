@@ -1,6 +1,5 @@
 //! Reads what keys are for an index: by their entries if those are current, and else by themselves.
 
-use super::scanning::Subject;
 use super::{Index, Indexes, ShardIndexes};
 use crate::features::keys::view::View;
 use crate::features::quota::Space;
@@ -214,11 +213,10 @@ impl Indexes {
                 Answer::Overview(self.overview(state, *id, encoded).into())
             }
             IndexQuery::Scan(id, plan, from) => {
-                let subject = plan.as_deref().map_or(Subject::All, Subject::Planned);
-                Answer::Batch(self.scan(state, *id, subject, from.clone())?.into())
+                Answer::Batch(self.scan(state, *id, plan.as_deref(), from.clone())?.into())
             }
             IndexQuery::Entries(id, from) => {
-                Answer::Batch(self.scan(state, *id, Subject::Stored, from.clone())?.into())
+                Answer::Batch(self.scan_stored(state, *id, from.clone())?.into())
             }
             IndexQuery::Due(id) => Answer::Batch(self.due_keys(*id).into()),
             IndexQuery::Find(id, keys) => {

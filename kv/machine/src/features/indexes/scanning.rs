@@ -27,7 +27,7 @@ pub(super) enum Rest {
 
 /// What a scan reads.
 #[derive(Clone, Copy)]
-pub(super) enum Subject<'a> {
+enum Subject<'a> {
     /// The due keys, and all entries.
     All,
     /// The due keys, and the keys that these postings name.
@@ -70,6 +70,25 @@ impl Scan {
 
 impl Indexes {
     pub(super) fn scan(
+        &self,
+        state: State<'_>,
+        id: IndexId,
+        plan: Option<&Plan>,
+        at: Cursor,
+    ) -> Result<Batch, StoreError> {
+        self.scan_step(state, id, plan.map_or(Subject::All, Subject::Planned), at)
+    }
+
+    pub(super) fn scan_stored(
+        &self,
+        state: State<'_>,
+        id: IndexId,
+        at: Cursor,
+    ) -> Result<Batch, StoreError> {
+        self.scan_step(state, id, Subject::Stored, at)
+    }
+
+    fn scan_step(
         &self,
         state: State<'_>,
         id: IndexId,
