@@ -99,8 +99,8 @@ pub trait Keyspace {
     /// released never changes: members of different builds carry it out.
     ///
     /// Above 3 it is the group's level only in `apply`: reads and scripts have that of their build.
-    /// So it may choose the words of an error, and what is stored where the reply is the same. Any
-    /// other change is a `Revision` of a row.
+    /// So it may choose the words of an error, the digits of a number, and what is stored where the
+    /// reply is the same. Any other change is a `Revision` of a row.
     fn level(&self) -> u32;
 
     /// Longest string, bytes.

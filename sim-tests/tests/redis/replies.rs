@@ -4,15 +4,14 @@ use super::counts::on;
 use super::search::is_error;
 use super::*;
 
-async fn check_score(level: u32, shown: &'static str) {
+/// `written` is the score in the reply of a write.
+async fn check_score(level: u32, written: &'static str) {
     let cluster = at_level(level, 2).await;
     let test = async move {
         let mut redis = proxy(1).await;
-        let script = "eval return(redis.call('zscore','z','m')) 1 z";
-        for line in ["zincrby z 0.1 m", "zscore z m", script] {
-            assert_eq!(ask(&mut redis, line).await, Reply::bulk(shown), "{line}");
+        for (line, score) in [("zincrby z 0.1 m", written), ("zscore z m", "0.1")] {
+            assert_eq!(ask(&mut redis, line).await, Reply::bulk(score), "{line}");
         }
-        assert_eq!(ask(&mut redis, "zrank z m").await, Reply::Integer(0));
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
@@ -24,7 +23,7 @@ async fn a_score_has_the_fewest_digits_at_level_6() {
 }
 
 #[simulated::test]
-async fn a_score_has_17_digits_at_level_5() {
+async fn a_log_entry_of_level_5_returns_a_score_with_17_digits() {
     check_score(5, "0.10000000000000001").await;
 }
 

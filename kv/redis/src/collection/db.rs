@@ -12,6 +12,8 @@ pub(crate) type CommandResult<T> = Result<T, Reply>;
 /// The methods of [`Keyspace`] and [`KeyspaceMut`] that collections need.
 pub(crate) trait Db {
     fn now(&self) -> Now;
+    /// See [`Keyspace::level`].
+    fn level(&self) -> u32;
     fn stat(&self, key: &Bytes) -> CommandResult<Option<Stat>>;
     fn read(&self, key: &Bytes, len: usize) -> CommandResult<Bytes>;
     fn page(&self, key: &Bytes, number: u64) -> CommandResult<Option<Bytes>>;
@@ -106,6 +108,10 @@ impl<K: Keyspace> Erased<'_, K> {
 impl<K: Keyspace> Db for Erased<'_, K> {
     fn now(&self) -> Now {
         self.keys.borrow().now()
+    }
+
+    fn level(&self) -> u32 {
+        self.keys.borrow().level()
     }
 
     fn stat(&self, key: &Bytes) -> CommandResult<Option<Stat>> {

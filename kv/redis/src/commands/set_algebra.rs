@@ -12,7 +12,7 @@ use crate::collection::db::for_each;
 use crate::collection::sorted::{Scored, score_in};
 use crate::collection::table::pair;
 use crate::collection::tree::ITEM_WORK;
-use crate::level::{FURTHER_OPTIONS, SHORTEST_SCORES};
+use crate::level::FURTHER_OPTIONS;
 use crate::{Kind, Reply};
 use Operator::{Difference, Intersection, Union};
 use Use::{Count, Return, Store};
@@ -47,7 +47,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("7: S S S?").copies()
         .using(&["OW update", "RO access"]).executed(Level(3), |cx| of_sets(cx, Union, Store)),
     command("zdiff", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SDIFF with scores")
-        .like("7: 2 Z Z|S withscores?").corrected_in(SHORTEST_SCORES)
+        .like("7: 2 Z Z|S withscores?")
         .movable("RO access", Movable::Counted(1)).returns_elements()
         .executed(Level(3), |cx| of_sorted(cx, Difference, Return)),
     command("zdiffstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "6.2.0", "sorted-set", "Store what ZDIFF returns")
@@ -55,7 +55,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
         .executed(Level(3), |cx| of_sorted(cx, Difference, Store)),
     command("zinter", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SINTER with scores")
-        .like("7: 2 Z Z|S weights,2,0.5|weights,1,x~ aggregate,min|aggregate,max~ withscores~; 8: 2 Z Z|S weights,2,3~ aggregate,count|aggregate,max~ withscores").corrected_in(SHORTEST_SCORES)
+        .like("7: 2 Z Z|S weights,2,0.5|weights,1,x~ aggregate,min|aggregate,max~ withscores~; 8: 2 Z Z|S weights,2,3~ aggregate,count|aggregate,max~ withscores")
         .movable("RO access", Movable::Counted(1)).returns_elements()
         .revised(Level(3), |cx| of_sorted(cx, Intersection, Return), &[Revision::of_options(counts, |cx| of_sorted(cx, Intersection, Return))]),
     command("zintercard", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "7.0.0", "sorted-set", "Count what ZINTER returns")
@@ -67,7 +67,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
         .revised(Level(3), |cx| of_sorted(cx, Intersection, Store), &[Revision::of_options(counts, |cx| of_sorted(cx, Intersection, Store))]),
     command("zunion", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SUNION with scores")
-        .like("7: 2 Z Z|S weights,2,0.5|weights,1,x~ aggregate,min|aggregate,max~ withscores~; 8: 2 Z Z|S weights,2,3~ aggregate,count|aggregate,max~ withscores").corrected_in(SHORTEST_SCORES)
+        .like("7: 2 Z Z|S weights,2,0.5|weights,1,x~ aggregate,min|aggregate,max~ withscores~; 8: 2 Z Z|S weights,2,3~ aggregate,count|aggregate,max~ withscores")
         .movable("RO access", Movable::Counted(1)).returns_elements()
         .revised(Level(3), |cx| of_sorted(cx, Union, Return), &[Revision::of_options(counts, |cx| of_sorted(cx, Union, Return))]),
     command("zunionstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Store what ZUNION returns")

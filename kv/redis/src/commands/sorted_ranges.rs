@@ -8,7 +8,6 @@ use crate::Kind::SortedSet;
 use crate::collection::Collection;
 use crate::collection::sorted::{Scored, scored};
 use crate::collection::tree::Item;
-use crate::level::SHORTEST_SCORES;
 use crate::limits::{positions, window};
 use crate::{Reply, double};
 use bytes::Bytes;
@@ -24,13 +23,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("7: N n n")
         .using(&["RO access"]).executed(Level(3), |cx| count(cx, By::Name)),
     command("zrange", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.2.0", "sorted-set", "Return the members between two ranks, scores or names")
-        .like("7: Z i i withscores?; 7: Z r r byscore rev? limit,i,i? withscores?; 7: Z 0 -1 withscores").corrected_in(SHORTEST_SCORES)
+        .like("7: Z i i withscores?; 7: Z r r byscore rev? limit,i,i? withscores?; 7: Z 0 -1 withscores")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, None)),
     command("zrangebylex", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.8.9", "sorted-set", "Return the members between two names")
         .like("7: N n n limit,i,i?")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Name, false)))),
     command("zrangebyscore", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.0.5", "sorted-set", "Return the members between two scores")
-        .like("7: Z r r withscores~ limit,i,i~").corrected_in(SHORTEST_SCORES)
+        .like("7: Z r r withscores~ limit,i,i~")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Score, false)))),
     command("zrangestore", -5, "write denyoom", (1, 2, 1), "write sortedset slow", "6.2.0", "sorted-set", "Store what ZRANGE returns")
         .like("7: Z Z 0|1|i -1|i rev?").copies()
@@ -45,13 +44,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .like("7: Z r r")
         .using(&["RW delete"]).executed(Level(3), |cx| remove(cx, By::Score)),
     command("zrevrange", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.2.0", "sorted-set", "ZRANGE from the highest")
-        .like("7: Z i i withscores?").corrected_in(SHORTEST_SCORES)
+        .like("7: Z i i withscores?")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Rank, true)))),
     command("zrevrangebylex", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.8.9", "sorted-set", "ZRANGEBYLEX from the highest")
         .like("7: N n n limit,i,i?")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Name, true)))),
     command("zrevrangebyscore", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.2.0", "sorted-set", "ZRANGEBYSCORE from the highest")
-        .like("7: Z r r withscores~ limit,i,i~").corrected_in(SHORTEST_SCORES)
+        .like("7: Z r r withscores~ limit,i,i~")
         .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Score, true)))),
 ];
 

@@ -11,7 +11,7 @@ use super::members;
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
 use crate::collection::db::for_each;
-use crate::level::{FURTHER_OPTIONS, SHORTEST_SCORES};
+use crate::level::FURTHER_OPTIONS;
 use crate::limits::window;
 use crate::{Reply, database};
 use bytes::Bytes;
@@ -21,52 +21,52 @@ use smallvec::SmallVec;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("bzmpop", -5, "write blocking movablekeys", (0, 0, 0), "write sortedset slow blocking", "7.0.0", "sorted-set", "ZMPOP that waits for a member")
-        .like("0.01 2 Z Z min|max count,i?").corrected_in(SHORTEST_SCORES)
+        .like("0.01 2 Z Z min|max count,i?")
         .movable("RW access delete", Movable::Counted(2)).returns_elements().waits(Wait::MultiPop(SortedSet))
         .executed(Level(3), |cx| pop_many(cx, 1)),
     command("bzpopmax", -3, "write blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the highest member of one of some sorted sets, or wait for one")
-        .like("Z Z? 0.01").corrected_in(SHORTEST_SCORES)
+        .like("Z Z? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
         .executed(Level(3), |cx| pop_any(cx, true)),
     command("bzpopmin", -3, "write blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the lowest member of one of some sorted sets, or wait for one")
-        .like("Z Z? 0.01").corrected_in(SHORTEST_SCORES)
+        .like("Z Z? 0.01")
         .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
         .executed(Level(3), |cx| pop_any(cx, false)),
     command("zadd", -4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Set the scores of members")
-        .like("7: Z f,m+; 7: Z f,m+; 7: Z nx|xx~ gt|lt~ ch~ incr~ f m; 7: N 0,m+; 8: Z -7|0|2|2.5|40 m").corrected_in(SHORTEST_SCORES)
+        .like("7: Z f,m+; 7: Z f,m+; 7: Z nx|xx~ gt|lt~ ch~ incr~ f m; 7: N 0,m+; 8: Z -7|0|2|2.5|40 m")
         .using(&["RW update"]).executed(Level(3), |cx| add(cx, false)),
     command("zcard", 2, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Count the members")
         .like("7: Z")
         .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(SortedSet)?.len()))),
     command("zincrby", 4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Add to the score of a member")
-        .like("7: Z f m").corrected_in(SHORTEST_SCORES)
+        .like("7: Z f m")
         .using(&["RW access update"]).executed(Level(3), |cx| add(cx, true)),
     command("zmpop", -4, "write movablekeys", (0, 0, 0), "write sortedset slow", "7.0.0", "sorted-set", "Take members from the first sorted set that has any")
-        .like("7: 2 Z Z min|max count,i?").corrected_in(SHORTEST_SCORES)
+        .like("7: 2 Z Z min|max count,i?")
         .movable("RW access delete", Movable::Counted(1)).returns_elements()
         .executed(Level(3), |cx| pop_many(cx, 0)),
     command("zmscore", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "6.2.0", "sorted-set", "Return the scores of some members")
-        .like("7: Z m+").corrected_in(SHORTEST_SCORES)
+        .like("7: Z m+")
         .using(&["RO access"]).executed(Level(3), scores),
     command("zpopmax", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the highest members")
-        .like("7: Z i?").corrected_in(SHORTEST_SCORES)
+        .like("7: Z i?")
         .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, true)),
     command("zpopmin", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the lowest members")
-        .like("7: Z i?").corrected_in(SHORTEST_SCORES)
+        .like("7: Z i?")
         .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, false)),
     command("zrandmember", -2, "readonly", (1, 1, 1), "read sortedset slow", "6.2.0", "sorted-set", "Draw members")
-        .like("~: Z 9999 withscores?").corrected_in(SHORTEST_SCORES)
+        .like("~: Z 9999 withscores?")
         .using(&["RO access"]).tips("nondeterministic_output").draws()
         .executed(Level(3), |cx| members::random(cx, SortedSet, Some("withscores"))),
     command("zrank", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members below one")
-        .like("7: Z m; 8: Z m withscore").corrected_in(SHORTEST_SCORES)
+        .like("7: Z m; 8: Z m withscore")
         .using(&["RO access"])
         .revised(Level(3), |cx| rank(cx, false), &[with_score(|cx| rank_and_score(cx, false))]),
     command("zrem", -3, "write fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Remove members")
         .like("7: Z m+")
         .using(&["RW delete"]).executed(Level(3), remove),
     command("zrevrank", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members above one")
-        .like("7: Z m; 8: Z m withscore").corrected_in(SHORTEST_SCORES)
+        .like("7: Z m; 8: Z m withscore")
         .using(&["RO access"])
         .revised(Level(3), |cx| rank(cx, true), &[with_score(|cx| rank_and_score(cx, true))]),
     command("zscan", -3, "readonly", (1, 1, 1), "read sortedset slow", "2.8.0", "sorted-set", "Return the members in steps")
@@ -77,7 +77,7 @@ pub(super) const COMMANDS: &[Command] = &[
             members::short_cursors(|cx| members::scan_with(cx, SortedSet, true)),
         ]),
     command("zscore", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Return the score of a member")
-        .like("7: Z m").corrected_in(SHORTEST_SCORES)
+        .like("7: Z m")
         .using(&["RO access"]).returns_a_number().executed(Level(3), |cx| score_of(cx, &cx.open(SortedSet)?, &cx.args[1])),
 ];
 
@@ -217,7 +217,6 @@ const fn with_score(run: Function) -> Revision {
 
 fn rank_and_score(cx: &Cx, reverse: bool) -> CommandResult<Reply> {
     match &cx.args[2..] {
-        [] => return rank(cx, reverse),
         [option] if is(option, "withscore") => {}
         [_] => return syntax(),
         _ => return Err(wrong_number(cx.name())),

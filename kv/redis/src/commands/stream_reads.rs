@@ -22,11 +22,11 @@ use std::time::Duration;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xread", -4, "readonly blocking movablekeys", (0, 0, 0), "read stream slow blocking", "5.0.0", "stream", "Return the entries behind an id of each stream, or wait for one")
-        .like("7: count,i? streams X X d|$ d; 8: streams X +").corrected_in(REWORDED_STREAM_ERRORS)
+        .like("7: count,i? streams X X d|$ d; 8: streams X +")
         .movable("RO access", Movable::Streams(1)).dated().returns_elements().waits(Wait::Entries)
         .revised(Level(3), read, &[Revision::of_options(is_new, read)]),
     command("xreadgroup", -7, "write blocking movablekeys", (0, 0, 0), "write stream slow blocking", "5.0.0", "stream", "XREAD for a consumer of a group")
-        .like("7: group g|h u|v count,i~ noack~ streams X >|>|d; 8: group g|h u|v count,i~ noack~ streams X >").corrected_in(REWORDED_STREAM_ERRORS)
+        .like("7: group g|h u|v count,i~ noack~ streams X >|>|d; 8: group g|h u|v count,i~ noack~ streams X >")
         .movable("RO access", Movable::Streams(4)).dated().returns_elements().waits(Wait::Entries)
         .revised(Level(3), read, &[Revision::of_options(is_new, read), Revision::corrected(read)]),
 ];
@@ -113,7 +113,7 @@ impl Reading<'_> {
     /// The id behind which a stream is read. `None`: the last one that its group has delivered.
     fn start(&self, cx: &Cx, key: &Bytes, id: &Bytes) -> CommandResult<Option<Id>> {
         let has_waited = cx.attempt() == Attempt::Again;
-        let is_reworded = cx.has_level(REWORDED_STREAM_ERRORS);
+        let is_reworded = cx.db.level() >= REWORDED_STREAM_ERRORS;
         if has_waited
             && !(is_reworded && self.group.is_some())
             && cx.kind(key)? != Some(Kind::Stream)
@@ -315,7 +315,7 @@ impl Reading<'_> {
 fn read(cx: &Cx) -> CommandResult<Reply> {
     let reading = Reading::parse(cx.args, cx.signature.writes, cx.has_level(FURTHER_OPTIONS));
     let reading = reading.map_err(|error| match cx.signature.writes {
-        _ if !cx.has_level(REWORDED_STREAM_ERRORS) || error != unbalanced("XREAD", "'$'") => error,
+        _ if cx.db.level() < REWORDED_STREAM_ERRORS || error != unbalanced("XREAD", "'$'") => error,
         true => unbalanced("'xreadgroup'", "'>'"),
         false => unbalanced("'xread'", "'$'"),
     })?;

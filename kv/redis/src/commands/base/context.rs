@@ -78,7 +78,7 @@ impl<'a> Cx<'a> {
     }
 
     pub(crate) fn score_text(&self, score: f64) -> String {
-        match self.has_level(SHORTEST_SCORES) {
+        match self.db.level() >= SHORTEST_SCORES {
             true => double::score(score),
             false => double::text(score),
         }

@@ -23,9 +23,6 @@ pub(crate) struct Executor {
     pub(crate) run: Function,
     /// At most one for each higher level, in their order.
     pub(crate) revisions: &'static [Revision],
-    /// A further level that corrects the result, above those of the revisions. From it on, the
-    /// newest function gets every request, and asks [`Cx::has_level`] for the level.
-    pub(crate) corrected_in: Option<Level>,
 }
 
 /// What a later level makes of a command.
@@ -65,9 +62,6 @@ impl Revision {
 impl Executor {
     /// The level of a request with these arguments, in a cluster that has `reached` a level.
     pub(crate) fn level_of(&self, args: &[Bytes], reached: Level) -> Level {
-        if let Some(level) = self.corrected_in.filter(|level| *level <= reached) {
-            return level;
-        }
         let applies =
             |one: &&Revision| one.corrects && one.level <= reached || (one.needed_by)(args);
         self.revisions
@@ -86,8 +80,6 @@ impl Executor {
             return newest.map(|revision| revision.run);
         } else if level == self.level {
             return Some(self.run);
-        } else if Some(level) == self.corrected_in {
-            return Some(self.revisions.last().map_or(self.run, |one| one.run));
         }
         let revision = self.revisions.iter().find(|one| one.level == level)?;
         Some(revision.run)

@@ -91,8 +91,6 @@ pub(crate) struct Row {
     row: Command,
     /// Only a command on collections keeps it.
     signature: Signature,
-    /// See [`Executor::corrected_in`].
-    corrected_in: Option<Level>,
 }
 
 /// Begins a row. The columns are the fields of [`Command`] with these names.
@@ -148,12 +146,7 @@ pub(crate) const fn command(
         roams: None,
         waits: None,
     };
-    let corrected_in = None;
-    Row {
-        row,
-        signature,
-        corrected_in,
-    }
+    Row { row, signature }
 }
 
 /// Whether a word is one of those in a list, which spaces separate.
@@ -254,14 +247,7 @@ impl Row {
         self.revised(level, run, &[])
     }
 
-    /// The command's function asks whether it has this level, which corrects its result.
-    pub(crate) const fn corrected_in(mut self, level: u32) -> Row {
-        self.corrected_in = Some(Level(level));
-        self
-    }
-
-    /// The same as [`Row::executed`] for a command to which later levels have added options or
-    /// corrections.
+    /// The same for a command to which later levels have added options or corrections.
     pub(crate) const fn revised(
         self,
         level: Level,
@@ -284,7 +270,6 @@ impl Row {
             level,
             run,
             revisions,
-            corrected_in: self.corrected_in,
         };
         self.logged(newest, Form::Words(executor))
     }
