@@ -58,6 +58,16 @@ fn so_do_those_of_level_4() {
     compare_with_a_map(4);
 }
 
+/// Prints each double in one way. The map has the newest level, whose scores have fewer digits, and
+/// the fixed logs have the digits of the older ones.
+fn by_value(reply: Reply) -> Reply {
+    match reply {
+        Reply::Array(all) => Reply::Array(all.into_iter().map(by_value).collect()),
+        Reply::Double(text) => Reply::Double(text.parse::<f64>().expect("a number").to_string()),
+        other => other,
+    }
+}
+
 fn compare_with_a_map(level: u32) {
     let (mut one, mut memory, mut rng) = (One::at_level(level), Memory::default(), Rng::new(1));
     for number in 0..3000 {
@@ -73,8 +83,12 @@ fn compare_with_a_map(level: u32) {
             let expected = ops
                 .iter()
                 .flat_map(|op| op.execute(&mut memory))
-                .map(Outcome::Reply);
-            assert!(found.into_iter().eq(expected), "write {number}: {ops:?}");
+                .map(|reply| Outcome::Reply(by_value(reply)));
+            let found = found.into_iter().map(|outcome| match outcome {
+                Outcome::Reply(reply) => Outcome::Reply(by_value(reply)),
+                other => other,
+            });
+            assert!(found.eq(expected), "write {number}: {ops:?}");
         }
         one.reap();
     }
