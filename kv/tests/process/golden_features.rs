@@ -73,10 +73,24 @@ impl Transcript {
                 _ if expected.contains(" active-time ") => {
                     assert_eq!(reply, *expected, "{command}")
                 }
+                _ if command.ends_with(" WITHSCORES") => {
+                    assert_eq!(scored(&reply), scored(expected), "{command}")
+                }
                 _ => assert_eq!(without_activity(&reply), *expected, "{command}"),
             }
         }
     }
+}
+
+/// The members in a reply, each with its score. Level 6 writes a score with fewer digits than the
+/// earlier ones, so it is compared as a number.
+fn scored(reply: &str) -> Vec<(&str, f64)> {
+    let words = Vec::from_iter(reply.trim_matches(['[', ']']).split_whitespace());
+    let (pairs, []) = words.as_chunks() else {
+        panic!("a member without a score in {reply}");
+    };
+    let read = |score: &str| score.parse().expect("a score");
+    Vec::from_iter(pairs.iter().map(|[member, score]| (*member, read(score))))
 }
 
 /// Level 5 shows when a consumer was last active. For one that an earlier level has stored, that
