@@ -163,15 +163,19 @@ impl<'a> Section<'a> {
         (stored == term).then_some((place, count))
     }
 
+    /// The words of a text field, each as its position among the sorted terms. `None` ends a value.
+    pub(crate) fn words(self) -> impl Iterator<Item = Option<usize>> {
+        let mut rest = self.rest;
+        std::iter::from_fn(move || Some(take_number(&mut rest)?.checked_sub(1)))
+    }
+
     /// Whether the field's text has these words directly after each other.
     pub(crate) fn has_phrase(self, words: &[Vec<u8>]) -> bool {
-        let places = words.iter().map(|word| Some(self.find(word)?.0 + 1));
-        let Some(places) = places.collect::<Option<Vec<usize>>>() else {
+        let places = words.iter().map(|word| Some(Some(self.find(word)?.0)));
+        let Some(places) = places.collect::<Option<Vec<_>>>() else {
             return false;
         };
-        let mut rest = self.rest;
-        let sequence = Vec::from_iter(std::iter::from_fn(|| take_number(&mut rest)));
-        sequence
+        Vec::from_iter(self.words())
             .windows(places.len())
             .any(|window| window == places)
     }
@@ -345,12 +349,12 @@ impl Draft {
         self.sequence.push(None);
     }
 
-    /// Adds the stems of the words as further terms, except where a word is its own stem.
+    /// Adds the stems of the words as further terms.
     fn add_stems(&mut self) {
-        let long = (self.terms.iter()).filter(|(word, _)| word.len() >= text::SHORTEST_STEMMED);
-        let stems = long.map(|(word, (_, count))| (text::stem(word), word, *count));
-        let stems = stems.filter(|(stem, word, _)| stem[1..] != word[..]);
-        for (stem, count) in Vec::from_iter(stems.map(|(stem, _, count)| (stem, count))) {
+        let terms = self.terms.iter();
+        let stems =
+            terms.filter_map(|(word, (_, count))| Some((text::indexed_stem(word)?, *count)));
+        for (stem, count) in Vec::from_iter(stems) {
             self.add(stem, count);
         }
     }

@@ -169,7 +169,7 @@ impl Status {
     }
 }
 
-/// The statistics of an index that BM25 scores need.
+/// The statistics of an index that scores need.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Counts {
     pub documents: u64,

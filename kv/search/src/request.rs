@@ -219,6 +219,8 @@ impl Request {
         {
             Some(b"BM25") if definition.has_legacy_scorer() => Some(Scorer::Legacy),
             None | Some(b"BM25" | b"BM25STD") => Some(Scorer::Standard),
+            Some(b"TFIDF") => Some(Scorer::TfIdf),
+            Some(b"TFIDF.DOCNORM") => Some(Scorer::TfIdfByLength),
             Some(_) => None,
         };
         let request = Request {

@@ -1,4 +1,4 @@
-//! The scores of text: two variants of BM25, as Redis computes them.
+//! The score of one term in a document: BM25 and TF-IDF, as Redis computes them.
 
 use crate::messages::Counts;
 
@@ -14,6 +14,10 @@ pub(crate) enum Scorer {
     Standard,
     /// `BM25`, which ignores the length of a document.
     Legacy,
+    /// `TFIDF`, relative to the most frequent term of a document.
+    TfIdf,
+    /// `TFIDF.DOCNORM`, relative to the length of a document.
+    TfIdfByLength,
 }
 
 /// Scores one term of a query.
@@ -48,7 +52,7 @@ impl TermScorer {
             scorer,
             rarity: match scorer {
                 Scorer::Standard => (1.0 + (without + 0.5) / (with_term + 0.5)).ln(),
-                Scorer::Legacy => ((1.0 + (documents + 1.0) / with_term) as u64)
+                _ => ((1.0 + (documents + 1.0) / with_term) as u64)
                     .ilog2()
                     .into(),
             },
@@ -68,6 +72,7 @@ impl TermScorer {
                 let average = self.words / self.documents;
                 self.rarity * occurs / (occurs + K1 * (0.5 + 0.5 * average))
             }
+            Scorer::TfIdf | Scorer::TfIdfByLength => self.rarity * occurs,
         }
     }
 }

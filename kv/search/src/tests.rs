@@ -4,6 +4,7 @@
 mod cache;
 mod moments;
 mod pipelines;
+mod scores;
 
 use crate::messages::{Counts, Hit, PassResult, ResultVersion};
 use crate::*;
@@ -359,11 +360,11 @@ fn a_document_with_too_many_words_has_few_postings_and_is_still_proposed() {
 }
 
 #[test]
-fn scores_come_only_from_bm25() {
+fn an_unknown_scorer_is_refused_if_the_reply_depends_on_it() {
     let reply = |options| search(Command::Search, &format!("cat NOCONTENT {options}"));
     assert_eq!(reply("SCORER bm25std"), reply("VERBATIM"));
-    assert_eq!(reply("SCORER TFIDF"), "ERR SCORER TFIDF is not supported");
-    assert_eq!(reply("SCORER TFIDF SORTBY n"), reply("SORTBY n"));
+    assert_eq!(reply("SCORER DISMAX"), "ERR SCORER DISMAX is not supported");
+    assert_eq!(reply("SCORER DISMAX SORTBY n"), reply("SORTBY n"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use rust_stemmers::{Algorithm, Stemmer};
 /// The byte before a stem. It tells stems from words, which have no control characters.
 const STEM: u8 = 1;
 /// Words with fewer bytes than this are indexed without a stem.
-pub(crate) const SHORTEST_STEMMED: usize = 4;
+const SHORTEST_STEMMED: usize = 4;
 /// Words with more bytes than this are not natural language, and count as their own stems.
 const LONGEST_STEMMED: usize = 64;
 
@@ -93,6 +93,13 @@ pub(crate) fn stem(word: &[u8]) -> Vec<u8> {
         stem.as_ref().map_or(word, |stem| stem.as_bytes()),
     ]
     .concat()
+}
+
+/// The [stem] under which an index also lists a word. A word that is short or is its own stem has
+/// none.
+pub(crate) fn indexed_stem(word: &[u8]) -> Option<Vec<u8>> {
+    let stem = (word.len() >= SHORTEST_STEMMED).then(|| stem(word));
+    stem.filter(|stem| stem[1..] != *word)
 }
 
 /// Splits a value into its tags, without the white space around each. Without a separator, the

@@ -1,6 +1,6 @@
 //! Evaluates a query on all documents of a segment at once, a term at a time.
 //!
-//! The matches and scores are exactly those of `judge.rs`, so scores are summed in the same order.
+//! The matches and scores are exactly those of `judge`, so scores are summed in the same order.
 //! Where a segment lacks the facts, such as the positions of words, a document is *doubtful*, and
 //! its entry has to be judged.
 

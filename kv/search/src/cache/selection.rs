@@ -15,6 +15,7 @@ use crate::document::{Rank, Value, ordered, unordered};
 use crate::matches::Matches;
 use crate::messages::Counts;
 use crate::request::{Output, Request};
+use crate::score::Scorer;
 use bytes::Bytes;
 use fixedbitset::FixedBitSet;
 use kv_redis::Now;
@@ -78,7 +79,13 @@ pub struct Selection {
 
 impl Order {
     fn of(request: &Request) -> Option<Order> {
-        let order = |by, descends| Some(Order { by, descends });
+        let order = |by, descends| {
+            // The other scorers need the positions of words, which the cache lacks.
+            let is_known = !matches!(by, Measure::Score)
+                || request.scorer == Scorer::Standard
+                || request.scored_words().is_empty();
+            is_known.then_some(Order { by, descends })
+        };
         let sorting = match &request.output {
             _ if request.query.nearest.is_some() => {
                 return order(Measure::Distance(request.query.probes.len() - 1), false);

@@ -2,7 +2,7 @@
 //! parameters resolved.
 //!
 //! The tree is part of a [`Request`](crate::Request). `plan.rs` derives from it which postings to
-//! scan, and `judge.rs` evaluates it on the entry of each candidate.
+//! scan, and `judge` evaluates it on the entry of each candidate.
 
 mod fields;
 mod lexer;

@@ -1,9 +1,11 @@
-//! Evaluates a query on one document: whether it matches, its BM25 score, and its values.
+//! Evaluates a query on one document: whether it matches, its score, and its values.
 //!
 //! A leader calls [`Request::judge`] for each candidate of its scan, and for each document that is
 //! written during the search. The document's entry in the index is usually enough for that.
 //! [`Request::load`] later reads what the reply shows from the documents on the *page*, the results
 //! that `LIMIT` selects. A *probe* is a vector that the query gives, to measure distances from.
+
+mod relevance;
 
 use crate::columns::{Column, Source};
 use crate::definition::{Flag, Type};
@@ -12,7 +14,6 @@ use crate::entry::{Entry, Section};
 use crate::messages::{Counts, Hit, MAX_ANSWER};
 use crate::query::Node;
 use crate::request::{Output, Page, Request};
-use crate::score::TermScorer;
 use crate::{CommandResult, TOO_LARGE_UNIT, fail, text};
 use bytes::Bytes;
 use kv_redis::double;
@@ -69,7 +70,7 @@ impl Request {
         };
         let score = match self.scored_words() {
             [] => self.definition.score,
-            _ => judge.score(&self.query.filter, counts) * self.definition.score,
+            _ => judge.score(counts) * self.definition.score,
         };
         let (document, mut row) = (document.map(Document::open), Row::default());
         let mut partial = None;
@@ -167,17 +168,20 @@ impl Request {
 }
 
 impl<'a> Judge<'a> {
-    /// The sections of the text fields with these numbers, each with the field's weight and whether
-    /// the field has stems.
+    /// If a field is a text field: its section, its weight, and whether it has stems.
+    fn text(&self, (number, section): (usize, Section<'a>)) -> Option<(Section<'a>, f64, bool)> {
+        let field = self.request.definition.fields.get(number)?;
+        let Type::Text(weight) = field.field_type else {
+            return None;
+        };
+        Some((section, weight, !field.has(Flag::NoStem)))
+    }
+
+    /// [`Judge::text`] for the fields with these numbers.
     fn texts(&self, numbers: &[usize]) -> impl Iterator<Item = (Section<'a>, f64, bool)> {
-        self.entry.fields().filter_map(|(number, section)| {
-            let field = self.request.definition.fields.get(number)?;
-            let Type::Text(weight) = field.field_type else {
-                return None;
-            };
-            let is_named = numbers.binary_search(&number).is_ok();
-            is_named.then_some((section, weight, !field.has(Flag::NoStem)))
-        })
+        let fields = self.entry.fields();
+        let named = fields.filter(|(number, _)| numbers.binary_search(number).is_ok());
+        named.filter_map(|field| self.text(field))
     }
 
     fn matches(&self, node: &Node) -> bool {
@@ -259,38 +263,5 @@ impl<'a> Judge<'a> {
             }
             value => value,
         })))
-    }
-
-    /// The score of a node that matches the document.
-    fn score(&self, node: &Node, counts: &Counts) -> f64 {
-        let of_word = |fields: &[usize], word: usize| {
-            let term = &self.request.query.words[word];
-            let each = (self.texts(fields))
-                .filter_map(|(section, weight, _)| Some(weight * section.find(term)?.1 as f64));
-            TermScorer::of_word(self.request.scorer, counts, word)
-                .score(each.sum(), self.entry.words())
-        };
-        match node {
-            Node::And(children) | Node::Or(children) => {
-                let matching = children.iter().filter(|node| self.matches(node));
-                matching.map(|node| self.score(node, counts)).sum()
-            }
-            Node::Optional(node) if self.matches(node) => self.score(node, counts),
-            Node::Weighted(weight, node) => weight * self.score(node, counts),
-            Node::Word(fields, forms, _) => forms.iter().map(|form| of_word(fields, *form)).sum(),
-            Node::Phrase(fields, words, first) => {
-                (0..words.len()).map(|n| of_word(fields, first + n)).sum()
-            }
-            Node::Like(fields, pattern) => {
-                let each = self.texts(fields).flat_map(|(section, weight, _)| {
-                    let matched =
-                        (section.terms()).filter(|(w, _)| !text::is_stem(w) && pattern.matches(w));
-                    matched.map(move |(_, count)| weight * count as f64)
-                });
-                TermScorer::of_pattern(self.request.scorer, counts)
-                    .score(each.sum(), self.entry.words())
-            }
-            _ => 0.0,
-        }
     }
 }
