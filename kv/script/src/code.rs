@@ -115,8 +115,12 @@ impl Code {
         let Some(line) = shebang(source).map(String::from_utf8_lossy) else {
             return fail("Missing library metadata");
         };
-        let (mut words, mut name) = (line.split_whitespace(), None);
-        let engine = words.next().unwrap_or_default();
+        if !source.contains(&b'\n') {
+            return fail("Invalid library metadata");
+        }
+        let (mut words, mut name) = (line.split_whitespace().peekable(), None);
+        let engine = words.next_if(|word| !word.starts_with("name="));
+        let engine = engine.unwrap_or_default();
         for word in words {
             match word.strip_prefix("name=") {
                 None => return fail(format!("Invalid metadata value given: {word}")),

@@ -121,15 +121,28 @@ pub fn check(code: &Code, limits: &Limits) -> Result<(), Reply> {
     with_chunk(code, limits, |_, _| Ok(())).map_err(Reply::error)?
 }
 
-/// The functions of a library, by their names.
+/// The functions of a library that a cluster has accepted before, by their names.
 ///
 /// # Errors
 /// The reply that says what is wrong with it.
 pub fn functions(code: &Code, limits: &Limits) -> Result<Vec<Registered>, Reply> {
+    register(code, limits, false)
+}
+
+/// The same for `FUNCTION LOAD`, with the checks of Redis. Outside of its functions, the library
+/// can only register functions and log.
+///
+/// # Errors
+/// The reply that says what is wrong with it.
+pub fn new_functions(code: &Code, limits: &Limits) -> Result<Vec<Registered>, Reply> {
+    register(code, limits, true)
+}
+
+fn register(code: &Code, limits: &Limits, is_new: bool) -> Result<Vec<Registered>, Reply> {
     let all = with_chunk(code, limits, |Interpreter { runner, .. }, chunk| {
         let (mut all, ran) = (
             Vec::new(),
-            runner.call::<Ran>((chunk, "", false, false, 0))?,
+            runner.call::<Ran>((chunk, "", false, false, 0, false, is_new))?,
         );
         let Value::Table(registry) = ran.1 else {
             return Ok(Err(Reply::error(format!(

@@ -16,5 +16,5 @@ pub mod stored;
 mod tests;
 
 pub use code::{Code, Registered, digest};
-pub use interpreter::{Host, Invocation, check, functions, run};
+pub use interpreter::{Host, Invocation, check, functions, new_functions, run};
 pub use limits::{Limits, MAX_MEMORY};

@@ -167,17 +167,25 @@ function redis.acl_check_cmd(...) return raising(ask(true, ...)) == 1 end
 function redis.replicate_commands() return true end
 
 -- What users write stays out of the server's log.
-function redis.log() end
+function redis.log(...)
+  if select("#", ...) < 2 then fail("redis.log() requires two arguments or more.") end
+  local level = tonumber((...))
+  if not level then fail("First argument must be a number (log level).") end
+  if level <= redis.LOG_DEBUG - 1 or level >= redis.LOG_WARNING + 1 then fail("Invalid log level.") end
+end
 
 -- There is no debugger.
 function redis.breakpoint() return false end
 function redis.debug() end
 
-function redis.set_repl(flags)
-  if flags ~= redis.REPL_ALL then fail("Invalid replication flags: every write is replicated") end
+function redis.set_repl(...)
+  if select("#", ...) ~= 1 then fail("redis.set_repl() requires one argument.") end
+  if ... ~= redis.REPL_ALL then fail("Invalid replication flags: every write is replicated") end
 end
 
-function redis.setresp(version)
+function redis.setresp(...)
+  if select("#", ...) ~= 1 then fail("redis.setresp() requires one argument.") end
+  local version = tonumber((...))
   if version ~= 2 and version ~= 3 then fail("RESP version must be 2 or 3.") end
   protocol = version
 end
@@ -187,13 +195,13 @@ function redis.sha1hex(...)
   return native.digest(... or "")
 end
 
-function redis.status_reply(text)
-  if type(text) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
-  return { ok = text }
+function redis.status_reply(text, ...)
+  if type(text) == "string" and select("#", ...) == 0 then return { ok = text } end
+  return { err = "ERR wrong number or type of arguments" }
 end
 
-function redis.error_reply(text)
-  if type(text) ~= "string" then return redis.status_reply(text) end
+function redis.error_reply(text, ...)
+  if type(text) ~= "string" or select("#", ...) > 0 then return redis.status_reply() end
   text = text:gsub("^%-", "")
   return { err = (text:find(" ") and text or "ERR " .. text):gsub("[\r\n]+$", "") }
 end
@@ -221,17 +229,68 @@ function redis.register_function(given, callback)
   registry[own.name:lower()] = own
 end
 
+-- The types of the named arguments of `register_function`, and the errors for other types.
+local NAMED = {
+  function_name = { "string", "function_name argument given to %s must be a string" },
+  description = { "string", "description argument given to %s must be a string" },
+  callback = { "function", "callback argument given to %s must be a function" },
+  flags = { "table", "flags argument to %s must be a table representing function flags" },
+}
+
+-- What is wrong with the arguments of `register_function`, with `%s` in the place of that name.
+local function registration_fault(...)
+  local count, given, callback = select("#", ...), ...
+  if count == 2 then
+    if type(given) ~= "string" then return "first argument to %s must be a string" end
+    return type(callback) ~= "function" and "second argument to %s must be a function"
+  elseif count ~= 1 then
+    return "wrong number of arguments to %s"
+  elseif type(given) ~= "table" then
+    return "calling %s with a single argument is only applicable to Lua table (representing named arguments)."
+  end
+  for name, value in pairs(given) do
+    if type(name) ~= "string" then return "named argument key given to %s is not a string" end
+    local expected = NAMED[name:lower()]
+    if not expected then return "unknown argument given to %s" end
+    if type(value) ~= expected[1] then return expected[2] end
+  end
+  if not given.function_name then return "%s must get a function name argument" end
+  return not given.callback and "%s must get a callback argument"
+end
+
+-- A view in which reading a name that `content` lacks is an error.
+local function closed(content)
+  return readonly(setmetatable(content, {
+    __index = function(_, name)
+      error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+    end,
+  }))
+end
+
+-- The globals of a library during `FUNCTION LOAD`. A stored library gets those of a script instead,
+-- because a cluster may have libraries that need them, or that these checks would refuse.
+local loading_globals
+do
+  local offered = { log = redis.log }
+  for name, value in pairs(redis) do
+    if type(value) ~= "function" and not name:find("^REPL_") then offered[name] = value end
+  end
+  function offered.register_function(...)
+    local fault = registration_fault(...)
+    if fault then fail(fault:format("redis.register_function")) end
+    redis.register_function(...)
+  end
+  local view = closed(offered)
+  loading_globals = closed { redis = view, server = view }
+end
+
 libraries.math, libraries.redis, libraries.string, libraries.table = math, redis, string, table
 libraries.os = { clock = native.clock }
 for name, library in pairs(libraries) do
   globals[name] = readonly(library)
 end
 globals.server = globals.redis
-globals._G = readonly(setmetatable(globals, {
-  __index = function(_, name)
-    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
-  end,
-}))
+globals._G = closed(globals)
 
 -- What the present run executes, and the line of its error. `xpcall` passes no arguments, and
 -- closures for each run would be most of a short script's garbage.
@@ -251,9 +310,12 @@ local function locate(problem)
 end
 
 -- `wanted`: nil for a script; for a library the name of a function, or "" for the table of all.
+-- `is_new`: the library is that of a `FUNCTION LOAD`.
 -- Returns true, the result and its protocol, or false, the error and its line.
 return compile, function(...)
-  chunk, wanted, keys, args, seed, host = ...
+  local is_new
+  chunk, wanted, keys, args, seed, host, is_new = ...
+  if wanted then setfenv(chunk, is_new and loading_globals or globals._G) end
   protocol, registry, json, line = 2, wanted and {}, DEFAULT_JSON, nil
   globals.KEYS, globals.ARGV = not wanted and keys or nil, not wanted and args or nil
   local ok, result = xpcall(execute, locate)
@@ -261,6 +323,6 @@ return compile, function(...)
   if ok then return true, result, protocol end
   result = native.survive(result)
   if message(result) ~= result then return false, result.err, line end
-  local is_text = type(result) == "string" or type(result) == "number"
-  return false, "ERR " .. (is_text and result or "unknown error"), line
+  local is_plain = not result or result == true or type(result) == "string" or type(result) == "number"
+  return false, "ERR " .. (is_plain and tostring(result) or "unknown error"), line
 end

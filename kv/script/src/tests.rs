@@ -214,6 +214,95 @@ fn a_function_begins_with_a_new_library() {
     );
 }
 
+fn library(body: &str) -> Code {
+    Code::library(format!("#!lua name=lib\n{body}").as_bytes()).unwrap()
+}
+
+#[test]
+fn a_new_library_is_checked_as_in_redis() {
+    let refusal = |body: &str| {
+        let loaded = new_functions(&library(body), &Limits::default());
+        shown(&loaded.expect_err(body))
+    };
+    for (body, error) in [
+        ("math.random()", "nonexistent global variable 'math'"),
+        ("getmetatable(_G)", "global variable 'getmetatable'"),
+        ("redis.call('ping')", "global variable 'call'"),
+        ("server.setresp(3)", "global variable 'setresp'"),
+        ("redis.log = 1", "Attempt to modify a readonly table"),
+        ("a = 1", "Attempt to modify a readonly table"),
+    ] {
+        assert!(refusal(body).contains(error), "{}", refusal(body));
+    }
+    for (arguments, error) in [
+        ("()", "wrong number of arguments to redis.register_function"),
+        ("('f', f, 1)", "wrong number of arguments"),
+        ("('f')", "only applicable to Lua table"),
+        ("(f, f)", "first argument"),
+        ("('f', 'f')", "second argument"),
+        ("{callback = f}", "must get a function name"),
+        ("{function_name = 'f'}", "must get a callback"),
+        ("{function_name = f}", "function_name argument given"),
+        ("{flags = 'no-writes'}", "must be a table"),
+        ("{flag = {'no-writes'}}", "unknown argument"),
+        ("{[f] = 1}", "is not a string"),
+    ] {
+        let text = refusal(&format!(
+            "local function f() end redis.register_function{arguments}"
+        ));
+        assert!(text.contains(error), "{arguments}: {text}");
+    }
+    for (source, error) in [
+        ("#!lua name=lib", "-ERR Invalid library metadata"),
+        ("#! name=lib\n", "-ERR Engine '' not found"),
+    ] {
+        assert_eq!(shown(&Code::library(source.as_bytes()).unwrap_err()), error);
+    }
+}
+
+#[test]
+fn the_functions_of_a_new_library_have_all_globals() {
+    let body = "redis.log(redis.LOG_DEBUG, redis.REDIS_VERSION)
+        server.register_function{
+            function_name = 'f', description = 'd', flags = {'no-writes'},
+            callback = function() return redis.call('x', math.abs(-1)) end}";
+    let loaded = new_functions(&library(body), &Limits::default()).unwrap();
+    assert_eq!(loaded[0].flags, ["no-writes"]);
+    assert_eq!(call(library(body), Some("f")).as_deref(), Ok("x 1"));
+}
+
+#[test]
+fn a_stored_library_runs_although_it_could_not_be_loaded_again() {
+    let body = "local abs = math.abs
+        redis.register_function('f', function() return abs(-7) end, 'a description')";
+    assert!(new_functions(&library(body), &Limits::default()).is_err());
+    assert_eq!(call(library(body), Some("f")).as_deref(), Ok("7"));
+    assert!(new_functions(&library(body), &Limits::default()).is_err());
+    assert!(functions(&library(body), &Limits::default()).is_ok());
+}
+
+#[test]
+fn the_functions_of_redis_check_their_arguments() {
+    for (source, reply) in [
+        ("redis.log('text')", "-ERR redis.log() requires two"),
+        ("redis.log('a', 'b')", "-ERR First argument must be"),
+        ("redis.log(4, 'b')", "-ERR Invalid log level."),
+        ("redis.log(redis.LOG_WARNING, 'a', 1) return 1", "1"),
+        ("redis.setresp()", "-ERR redis.setresp() requires one"),
+        ("redis.setresp('3') return true", "Boolean(true)"),
+        ("redis.set_repl()", "-ERR redis.set_repl() requires one"),
+        ("redis.set_repl(redis.REPL_ALL) return 1", "1"),
+        ("return redis.status_reply('a', 'b')", "-ERR wrong number"),
+        ("return redis.error_reply('a', 'b')", "-ERR wrong number"),
+        ("error()", "-ERR nil script"),
+        ("error(true)", "-ERR true script"),
+        ("error({})", "-ERR unknown error script"),
+    ] {
+        let found = eval(source).unwrap();
+        assert!(found.starts_with(reply), "{source}: {found}");
+    }
+}
+
 #[test]
 fn patterns_match_as_in_lua() {
     const SOURCE: &str = r#"

@@ -9,6 +9,14 @@ pub(super) fn wrong_number(name: &str) -> Reply {
     ))
 }
 
+/// The reply to a subcommand that has more arguments than it takes. `container` is in upper case.
+pub(super) fn too_many_arguments(container: &str, subcommand: &[u8]) -> Reply {
+    Reply::error(format_args!(
+        "unknown subcommand or wrong number of arguments for '{}'. Try {container} HELP.",
+        subcommand.escape_ascii()
+    ))
+}
+
 pub(super) fn not_an_integer() -> Reply {
     Reply::error("value is not an integer or out of range")
 }

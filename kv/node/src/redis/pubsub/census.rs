@@ -2,6 +2,7 @@
 //! cluster port, whose clients add up the answers of all servers.
 
 use crate::redis::command_context::{self, CommandContext};
+use crate::redis::errors::too_many_arguments;
 use crate::redis::port::Port;
 use bytes::Bytes;
 use kv_redis::Reply;
@@ -23,9 +24,11 @@ impl Census<'_> {
         args: &[Bytes],
     ) -> Result<Reply, Reply> {
         if args.len() > 1 {
-            return Err(Reply::error(
-                "unknown subcommand or wrong number of arguments. Try PUBSUB HELP.",
-            ));
+            let subcommand = match kind {
+                Kind::Sharded => "shardchannels",
+                _ => "channels",
+            };
+            return Err(too_many_arguments("PUBSUB", subcommand.as_bytes()));
         }
         let matches = |name: &Bytes| {
             args.iter()

@@ -5,6 +5,7 @@ mod scripts;
 
 pub(super) use scripts::{EVICTED, FLUSHED, max_shared_bytes, share};
 
+use crate::redis::errors::too_many_arguments;
 use bytes::Bytes;
 use kv_redis::parse::{self, Clock};
 use kv_redis::table::Library;
@@ -68,6 +69,14 @@ pub(super) fn answer(
         })
 }
 
+/// The subcommand that brings a library.
+#[derive(Clone, Copy)]
+enum Origin {
+    Load,
+    /// The library was loaded before, perhaps by a release that checks less.
+    Restore,
+}
+
 /// One of the two hashes.
 struct Catalogue<'a, 'source> {
     keys: &'a mut Workspace<'source>,
@@ -97,13 +106,15 @@ impl Catalogue<'_, '_> {
                 }
                 Ok(Reply::ok())
             }
-            (Library::ScriptFlush | Library::FunctionFlush, _) => {
-                fail("FLUSH only supports SYNC|ASYNC option")
-            }
+            (Library::ScriptFlush, _) => fail("SCRIPT FLUSH only support SYNC|ASYNC option"),
+            (Library::FunctionFlush, [_]) => fail("FUNCTION FLUSH only supports SYNC|ASYNC option"),
+            (Library::FunctionFlush, _) => Err(too_many_arguments("FUNCTION", b"flush")),
             (Library::FunctionLoad, [options @ .., source]) => {
                 match options.iter().find(|option| !is(option, "replace")) {
                     Some(other) => fail(format!("Unknown option given: {}", other.escape_ascii())),
-                    None => self.load(source, !options.is_empty()).map(Reply::bulk),
+                    None => self
+                        .load(source, !options.is_empty(), Origin::Load)
+                        .map(Reply::bulk),
                 }
             }
             (Library::FunctionDelete, [name]) => {
@@ -119,6 +130,7 @@ impl Catalogue<'_, '_> {
             (Library::FunctionRestore, [payload, policy]) => {
                 self.restore(payload, &policy.to_ascii_lowercase())
             }
+            (Library::FunctionRestore, _) => Err(too_many_arguments("FUNCTION", b"restore")),
             (Library::FunctionList, _) => self.list(args),
             (Library::FunctionStats, _) => {
                 let [libraries, functions] =
@@ -183,16 +195,23 @@ impl Catalogue<'_, '_> {
     }
 
     /// Returns the name of the library.
-    fn load(&mut self, source: &[u8], replaces: bool) -> Result<String, Reply> {
+    fn load(&mut self, source: &[u8], replaces: bool, origin: Origin) -> Result<String, Reply> {
         let code = Code::library(source)?;
         let name = code.name.clone().unwrap_or_default();
         if replaces {
             self.delete(&name)?;
         }
         if !self.add(library_field(&name), code.source.clone())? {
-            return fail(format!("Library '{name}' already exists"));
+            return fail(match origin {
+                Origin::Load => format!("Library '{name}' already exists"),
+                Origin::Restore => format!("Library {name} already exists"),
+            });
         }
-        for registered in kv_script::functions(&code, self.limits)? {
+        let functions = match origin {
+            Origin::Load => kv_script::new_functions(&code, self.limits)?,
+            Origin::Restore => kv_script::functions(&code, self.limits)?,
+        };
+        for registered in functions {
             let function = Function::of(&code, &registered);
             if !self.add(function_field(&registered.name), encode(&function))? {
                 return fail(format!("Function {} already exists", registered.name));
@@ -230,7 +249,7 @@ impl Catalogue<'_, '_> {
         for source in dump::read_libraries(payload, MAX_BYTES)
             .or(fail("DUMP payload version or checksum are wrong"))?
         {
-            self.load(&source, policy == b"replace")?;
+            self.load(&source, policy == b"replace", Origin::Restore)?;
         }
         Ok(Reply::ok())
     }
