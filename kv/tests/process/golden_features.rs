@@ -73,6 +73,10 @@ impl Transcript {
                 _ if expected.contains(" active-time ") => {
                     assert_eq!(reply, *expected, "{command}")
                 }
+                // The transcripts lack this flag, which every user has.
+                _ if command == "ACL LIST" => {
+                    assert_eq!(reply.replace(" sanitize-payload", ""), *expected)
+                }
                 _ if command.ends_with(" WITHSCORES") => {
                     assert_eq!(scored(&reply), scored(expected), "{command}")
                 }

@@ -92,7 +92,10 @@ fn a_user_has_only_its_prefixes_on_the_redis_ports() {
     let mut root = logged_in(proxy(&up, 1, 1), "root");
     assert_eq!(root.ask("mget r:{t} secret{t} a:{t}"), "[1 2 3]");
     let list = root.ask("acl list");
-    assert!(list.contains("user ann on %R~r:* ~a:* "), "{list}");
+    assert!(
+        list.contains("user ann on sanitize-payload %R~r:* ~a:* "),
+        "{list}"
+    );
     assert!(root.ask("acl getuser ann").contains("keys %R~r:* ~a:*"));
     assert_eq!(root.ask("acl getuser bob"), "nil");
 

@@ -100,6 +100,10 @@ const CONVERSATIONS: &[&[&str]] = &[
         "!script exists foo", "!function foo", "!script foo", "~info", "~info server", "info foo", "~lolwut",
     ],
     &[
+        "function flush a", "function flush a b", "function restore a b c", "script flush a", "pubsub channels a b",
+        "pubsub shardchannels a b", "acl CAT a b", "acl log a b", "acl genpass a", "acl genpass 1 2", "acl setuser 'a b'",
+    ],
+    &[
         "!cluster keyslot a", "!cluster keyslot {a}b", "cluster keyslot", "!cluster foo", "~cluster info", "~cluster nodes", "~cluster slots",
         "~cluster shards", "~cluster myid", "~cluster links", "cluster countkeysinslot x", "cluster countkeysinslot 99999",
         "cluster getkeysinslot 1 x", "cluster getkeysinslot 99999 1", "cluster getkeysinslot 5 -1", "cluster replicas foo", "!cluster help",

@@ -16,12 +16,18 @@ use world::net::credentials::DENIED;
 /// The channel on which a client of RESP2 gets its invalidations.
 pub(in crate::redis) const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
+/// The end of the error for a [`Denial::Sort`], which begins with `ERR` and not with `NOPERM`.
+pub(in crate::redis) const SORT_DENIED: &str =
+    "option of SORT denied due to insufficient ACL permissions.";
+
 /// Why a request is refused.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Denial {
     Command(&'static str),
     Key(Bytes),
     Channel(Bytes),
+    /// This option of `SORT` has a pattern, which needs the right to read all keys.
+    Sort(&'static str),
     /// A grant is lacking, for this reason.
     Grant(String),
     Login,
@@ -34,6 +40,7 @@ impl Denial {
             Denial::Command(name) => ("command", name.as_bytes()),
             Denial::Key(name) => ("key", name),
             Denial::Channel(name) => ("channel", name),
+            Denial::Sort(_) => ("key", b"*"),
             Denial::Grant(why) => ("command", why.trim_start_matches(DENIED).as_bytes()),
             Denial::Login => ("auth", b"AUTH"),
         }
@@ -47,6 +54,7 @@ impl Denial {
                 format!("User {user} has no permissions to run the '{name}' command")
             }
             Denial::Grant(why) => why.trim_start_matches(DENIED).to_owned(),
+            Denial::Sort(option) => format!("{option} {SORT_DENIED}"),
             _ => format!(
                 "User {user} has no permissions to access the '{}' {reason}",
                 object.escape_ascii()
@@ -65,7 +73,10 @@ impl Denial {
     }
 
     pub(in crate::redis) fn reply(&self, rights: &Rights) -> Reply {
-        noperm(self.brief(rights))
+        match self {
+            Denial::Sort(_) => Reply::error(self.brief(rights)),
+            _ => noperm(self.brief(rights)),
+        }
     }
 }
 
@@ -134,7 +145,7 @@ fn lacking(
             && !line.gives(Right::Read, b"")
             && !is_granted(Right::Read, b"") =>
         {
-            Some(Denial::Key("*".into()))
+            Some(Denial::Sort(option_with_pattern(request)))
         }
         _ => command
             .keys_of(request)
@@ -177,6 +188,18 @@ fn roams(command: &Command, request: &[Bytes]) -> bool {
     };
     let op = || parser.parse(request, Clock { unix_ms: 0 });
     command.has("movablekeys") && op().is_ok_and(|op| op.words().is_some_and(Words::roams))
+}
+
+/// The first option that has a pattern, in a `SORT` that [`roams`].
+fn option_with_pattern(request: &[Bytes]) -> &'static str {
+    let named = |[word, value]: &[Bytes; 2]| {
+        let is_named = |option: &&str| word.eq_ignore_ascii_case(option.as_bytes());
+        ["BY", "GET"]
+            .into_iter()
+            .find(is_named)
+            .filter(|_| value.contains(&b'*'))
+    };
+    request[2..].array_windows().find_map(named).unwrap_or("BY")
 }
 
 fn has_channel(line: Line<'_>, name: &[u8]) -> bool {
@@ -296,6 +319,26 @@ mod tests {
     fn every_user_may_hear_of_a_new_master_as_go_redis_asks() {
         let asked = "subscribe +switch-master +replica-reconf-done";
         assert!(allows(&rights(&["write=a"], &["-keys"]), asked));
+    }
+
+    #[test]
+    fn a_denied_sort_names_the_option_that_has_a_pattern() {
+        let narrow = rights(&[], &["reset", "~a*", "+sort"]);
+        for (line, option) in [
+            ("sort a by b* get c*", "BY"),
+            ("sort a by no get b*", "GET"),
+        ] {
+            let request = Vec::from_iter(line.split(' ').map(Bytes::from));
+            let denial = check(
+                &narrow,
+                table::named(&request).expect("a command"),
+                &request,
+            );
+            assert_eq!(
+                denial.map_err(|denial| denial.reply(&narrow)),
+                Err(Reply::error(format_args!("{option} {SORT_DENIED}")))
+            );
+        }
     }
 
     #[test]

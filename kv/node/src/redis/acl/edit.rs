@@ -225,7 +225,7 @@ impl Edit {
     }
 }
 
-fn is_blank(byte: &u8) -> bool {
+pub(super) fn is_blank(byte: &u8) -> bool {
     byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b)
 }
 
@@ -279,8 +279,17 @@ fn change(line: &mut Vec<Word>, rule: &[u8]) -> Result<(), String> {
         }
         (_, [b'&', ..]) => rule.into(),
         ([b'+' | b'-', name @ ..], _) if is_known(name) => {
-            line.retain(|word| !matches!(&word[..], [b'+' | b'-', named @ ..] if named == name));
+            // The rule overrides those about the same name, and about its subcommands.
+            let is_covered =
+                |named: &[u8]| matches!(named.strip_prefix(name), Some([] | [b'|', ..]));
+            line.retain(
+                |word| !matches!(&word[..], [b'+' | b'-', named @ ..] if is_covered(named)),
+            );
             lower
+        }
+        ([b'+', name @ .., b'|'], _) if is_known(name) => return Err(SYNTAX.into()),
+        ([b'+', name @ ..], _) if is_argument_of_subcommand(name) => {
+            return Err("Allowing first-arg of a subcommand is not supported".into());
         }
         ([b'+' | b'-', ..], _) => return Err("Unknown command or category name in ACL".into()),
         _ => return Err(SYNTAX.into()),
@@ -302,8 +311,9 @@ fn key_pattern(line: &mut Vec<Word>, rule: &[u8]) -> Result<Word, String> {
     if line.iter().any(|word| word == b"~*") {
         return Err(too_late("allkeys", "resetkeys", "patterns"));
     }
-    let (letters, pattern) =
-        rule.split_at(rule.iter().position(|byte| *byte == b'~').ok_or(SYNTAX)?);
+    // As in Redis, `%R` alone has the empty pattern.
+    let tilde = rule.iter().position(|byte| *byte == b'~');
+    let (letters, pattern) = tilde.map_or((rule, &b"~"[..]), |at| rule.split_at(at));
     let [whole, read, write] =
         ["", "%R", "%W"].map(|letters| [letters.as_bytes(), pattern].concat());
     let has = |word: &Word| line.contains(word);
@@ -315,6 +325,12 @@ fn key_pattern(line: &mut Vec<Word>, rule: &[u8]) -> Result<Word, String> {
     };
     line.retain(|existing| *existing != read && *existing != write);
     Ok(word)
+}
+
+/// Whether a name is like `config|get|timeout`.
+fn is_argument_of_subcommand(name: &[u8]) -> bool {
+    let last_bar = name.iter().rposition(|byte| *byte == b'|');
+    last_bar.is_some_and(|at| name[..at].contains(&b'|') && is_known(&name[..at]))
 }
 
 fn is_known(name: &[u8]) -> bool {
@@ -406,6 +422,36 @@ mod tests {
             [false, false, true, false, true, true, true]
         );
         assert_eq!(user.hash.as_deref(), Some("hash"));
+    }
+
+    #[test]
+    fn rules_are_stored_as_redis_shows_them() {
+        for (rules, stored) in [
+            ("+config|get +acl|list +config -acl", "+config -acl"),
+            ("+config -config|set", "+config -config|set"),
+            ("+setex +set", "+setex +set"),
+            ("%RW", "~"),
+            ("%r", "%R~"),
+        ] {
+            let lines = lines_of(&set(None, rules).expect("rules"));
+            assert_eq!(lines[1].join(&b' '), stored.as_bytes(), "{rules}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_rule_has_the_error_of_redis() {
+        for (rule, error) in [
+            ("+config|get|timeout", "subcommand is not supported"),
+            ("+config|", SYNTAX),
+            ("+none|get|timeout", "category name in ACL"),
+            ("%", SYNTAX),
+            ("%Ra", SYNTAX),
+        ] {
+            assert!(
+                set(None, rule).is_err_and(|why| why.ends_with(error)),
+                "{rule}"
+            );
+        }
     }
 
     #[test]

@@ -84,19 +84,14 @@ impl Log {
             .into()
     }
 
-    pub(in crate::redis) fn answer(&mut self, args: &[Bytes]) -> Reply {
-        let count = match args {
-            [] => Some(10),
-            [word] if word.eq_ignore_ascii_case(b"reset") => {
+    pub(in crate::redis) fn answer(&mut self, argument: Option<&Bytes>) -> Reply {
+        let count = match argument {
+            None => Some(10),
+            Some(word) if word.eq_ignore_ascii_case(b"reset") => {
                 self.entries.clear();
                 return Reply::ok();
             }
-            [count] => number::integer(count),
-            _ => {
-                return Reply::error(
-                    "unknown subcommand or wrong number of arguments for 'log'. Try ACL HELP.",
-                );
-            }
+            Some(count) => number::integer(count),
         };
         let newest = |count: i64| {
             Reply::Array(

@@ -6,7 +6,7 @@ mod edit;
 mod log;
 mod show;
 
-pub(super) use check::{Denial, INVALIDATE};
+pub(super) use check::{Denial, INVALIDATE, SORT_DENIED};
 pub(crate) use check::{check, check_native, has_prefix, may_hear, may_listen, needs};
 pub(super) use show::{categories, describe, genpass, list, with_default};
 
@@ -87,6 +87,11 @@ impl Acl {
         args: &[Bytes],
     ) -> Result<Users, Reply> {
         let name = String::from_utf8_lossy(&args[0]).into_owned();
+        if args[0].iter().any(edit::is_blank) {
+            return Err(Reply::error(
+                "Usernames can't contain spaces or null characters",
+            ));
+        }
         check_name(&name).map_err(Reply::error)?;
         let (rules, _turn) = (
             edit::parse(&args[1..]).map_err(Reply::error)?,

@@ -1,6 +1,7 @@
 //! The subcommands of `ACL` that only show something. Hashes of passwords are left out.
 
 use super::edit::{CATEGORIES, as_patterns, lines_of};
+use crate::redis::errors::not_an_integer;
 use bytes::Bytes;
 use ctrler::access::password;
 use ctrler_client::users::{DEFAULT, Grant, Right, User, Users};
@@ -78,6 +79,8 @@ fn flags(user: &User) -> Vec<&'static str> {
     };
     [on].into_iter()
         .chain((user.hash.is_none() || has("nopass") == Some(true)).then_some("nopass"))
+        // `RESTORE` checks the payloads of all users.
+        .chain(["sanitize-payload"])
         .collect()
 }
 
@@ -120,7 +123,7 @@ pub(in crate::redis) fn describe(user: &User) -> Reply {
         .map(|(name, text)| pair((name, Reply::bulk(text))))
     };
     let mut parts = parts(user).into_iter().map(pairs);
-    let flags = Reply::Array(flags(user).into_iter().map(Reply::bulk).collect());
+    let flags = Reply::Set(flags(user).into_iter().map(Reply::bulk).collect());
     let mut all = Vec::from([("flags", flags), ("passwords", Reply::Array(Vec::new()))].map(pair));
     all.extend(parts.next().into_iter().flatten());
     all.push(pair((
@@ -131,16 +134,10 @@ pub(in crate::redis) fn describe(user: &User) -> Reply {
 }
 
 /// `ACL CAT`.
-pub(in crate::redis) fn categories(args: &[Bytes]) -> Reply {
+pub(in crate::redis) fn categories(name: Option<&Bytes>) -> Reply {
     let mut all = CATEGORIES.split(' ');
-    let name = match args {
-        [] => return Reply::Array(all.map(Reply::bulk).collect()),
-        [name] => name,
-        _ => {
-            return Reply::error(
-                "unknown subcommand or wrong number of arguments for 'cat'. Try ACL HELP.",
-            );
-        }
+    let Some(name) = name else {
+        return Reply::Array(all.map(Reply::bulk).collect());
     };
     let Some(name) = all.find(|category| name.eq_ignore_ascii_case(category.as_bytes())) else {
         return Reply::error(format_args!(
@@ -155,13 +152,10 @@ pub(in crate::redis) fn categories(args: &[Bytes]) -> Reply {
 }
 
 /// `ACL GENPASS`.
-pub(in crate::redis) fn genpass(args: &[Bytes]) -> Reply {
-    let bits = match args {
-        [] => Some(256),
-        [bits] => number::integer(bits),
-        _ => None,
-    };
+pub(in crate::redis) fn genpass(bits: Option<&Bytes>) -> Reply {
+    let bits = bits.map_or(Some(256), |bits| number::integer(bits));
     match (bits, password::random::<512>()) {
+        (None, _) => not_an_integer(),
         (Some(bits @ 1..=4096), Ok(bytes)) => {
             let digits = String::from_iter(bytes.map(|byte| format!("{byte:02x}")));
             Reply::bulk(&digits[..(bits as usize).div_ceil(4)])
@@ -170,5 +164,20 @@ pub(in crate::redis) fn genpass(args: &[Bytes]) -> Reply {
         _ => Reply::error(
             "ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flags_of_a_user_are_a_set_as_in_redis() {
+        let users = with_default(&Users::default());
+        let Reply::Map(fields) = describe(&users.by_name[DEFAULT]) else {
+            panic!("a user is a map");
+        };
+        let flags = ["on", "nopass", "sanitize-payload"].map(Reply::bulk);
+        assert_eq!(fields[0], (Reply::bulk("flags"), Reply::Set(flags.into())));
     }
 }

@@ -7,6 +7,7 @@ use super::user::Login;
 use super::{ClientState, Completion, Dispatched, Phase};
 use crate::access;
 use crate::redis::acl::{self, Denial};
+use crate::redis::errors::too_many_arguments;
 use bytes::Bytes;
 use ctrler::access::{Rights, audit, ticket};
 use kv_redis::Reply;
@@ -35,8 +36,8 @@ impl ClientState {
     }
 
     /// Answers a subcommand that changes no user. `SETUSER` and `DELUSER` get here only within a
-    /// transaction.
-    pub(super) fn answer_acl(&self, subcommand: Acl, args: &[Bytes]) -> Reply {
+    /// transaction. `word` is the subcommand as the client has spelled it.
+    pub(super) fn answer_acl(&self, subcommand: Acl, word: &[u8], args: &[Bytes]) -> Reply {
         let users = || acl::with_default(&self.guard().users().unwrap_or_default());
         match subcommand {
             Acl::WhoAmI => Reply::bulk(self.user()),
@@ -46,9 +47,10 @@ impl ClientState {
                 .by_name
                 .get(&*String::from_utf8_lossy(&args[0]))
                 .map_or(Reply::Null, acl::describe),
-            Acl::Cat => acl::categories(args),
-            Acl::GenPass => acl::genpass(args),
-            Acl::Log => self.port.shared.acl.log().answer(args),
+            Acl::Cat | Acl::GenPass | Acl::Log if args.len() > 1 => too_many_arguments("ACL", word),
+            Acl::Cat => acl::categories(args.first()),
+            Acl::GenPass => acl::genpass(args.first()),
+            Acl::Log => self.port.shared.acl.log().answer(args.first()),
             Acl::DryRun => {
                 let name = String::from_utf8_lossy(&args[0]);
                 self.try_as(&Rights::of_user(users().into(), &name), &name, &args[1..])

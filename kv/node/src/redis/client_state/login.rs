@@ -177,7 +177,8 @@ impl ClientState {
     /// Logs a reply that refuses its request for lack of a right, or of a login.
     pub(super) fn log_denial(&self, reply: &Reply) {
         if let Reply::Error(text) = reply
-            && let Some(("NOPERM" | "NOAUTH" | "DENIED", why)) = text.split_once(' ')
+            && let Some((code, why)) = text.split_once(' ')
+            && (matches!(code, "NOPERM" | "NOAUTH" | "DENIED") || why.ends_with(acl::SORT_DENIED))
         {
             let user = self.login.as_ref().map(|login| &*login.name);
             self.guard()

@@ -27,7 +27,7 @@ impl ClientState {
             Local::Help => commands::help(command),
             Local::Hello => self.hello(args),
             Local::Auth => self.auth(args),
-            Local::Acl(subcommand) => self.answer_acl(subcommand, args),
+            Local::Acl(subcommand) => self.answer_acl(subcommand, &request[1], args),
             Local::Select => {
                 database::parse(&args[0]).map_or_else(|error| error, |number| self.select(number))
             }
