@@ -47,8 +47,9 @@ fn connections_are_described_and_closed_by_filters() {
     let names = info.split(' ').filter_map(|field| field.split('=').next());
     assert_eq!(
         names.collect::<Vec<_>>().join(" "),
-        "id addr laddr fd name age idle flags db sub psub ssub multi qbuf qbuf-free argv-mem \
-         multi-mem rbs rbp obl oll omem tot-mem events cmd user redir resp lib-name lib-ver"
+        "id addr laddr fd name age idle flags db sub psub ssub multi watch qbuf qbuf-free \
+         argv-mem multi-mem rbs rbp obl oll omem tot-mem events cmd user redir resp lib-name \
+         lib-ver"
     );
     for field in [
         &format!(" laddr=127.0.0.1:{port} "),
@@ -58,9 +59,9 @@ fn connections_are_described_and_closed_by_filters() {
         assert!(info.contains(field), "{info}");
     }
     let id = queuing.ask("client id");
-    queuing.pipeline(&["multi", "incr n", "get n"]);
+    queuing.pipeline(&["watch n n", "multi", "incr n", "get n"]);
     let line = redis.ask(&format!("client list id {id}"));
-    for field in [" flags=x ", " multi=2 ", " cmd=get "] {
+    for field in [" flags=x ", " multi=2 watch=1 ", " cmd=get "] {
         assert!(line.contains(field), "{line}");
     }
 

@@ -55,6 +55,8 @@ pub(super) struct ClientInfo {
     pub(super) filters: [usize; 3],
     /// Commands since MULTI, and their bytes.
     pub(super) queued: Option<(usize, usize)>,
+    /// The number of keys that it watches.
+    pub(super) watched: usize,
 }
 
 impl ClientInfo {
@@ -160,6 +162,12 @@ impl Clients {
     pub(super) fn subscribers(&self) -> usize {
         let listens = |client: &&Arc<Client>| lock(&client.info).filters != [0; 3];
         lock(&self.open).values().filter(listens).count()
+    }
+
+    /// Number of those that watch keys.
+    pub(super) fn watching(&self) -> usize {
+        let watches = |client: &&Arc<Client>| lock(&client.info).watched > 0;
+        lock(&self.open).values().filter(watches).count()
     }
 
     /// Number of those that wait in a blocking command.
@@ -342,12 +350,12 @@ impl Client {
         let (multi, queued) = info.queued.map_or((-1, 0), |(n, bytes)| (n as i64, bytes));
         let (received, arguments) = request.map_or((0, 0), request_bytes);
         let resp = if info.protocol == Protocol::V3 { 3 } else { 2 };
-        let ([psub, sub, ssub], database) = (info.filters, info.database);
+        let ([psub, sub, ssub], database, watched) = (info.filters, info.database, info.watched);
         // Clients and tools expect all fields of Redis, in its order.
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} \
              db={database} sub={sub} psub={psub} ssub={ssub} \
-             multi={multi} qbuf={received} qbuf-free=0 argv-mem={arguments} \
+             multi={multi} watch={watched} qbuf={received} qbuf-free=0 argv-mem={arguments} \
              multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={} events=r cmd={} \
              user={} redir={} resp={resp} lib-name={} lib-ver={}\n",
             self.id,

@@ -274,10 +274,14 @@ fn clients(port: &Port) -> Vec<String> {
         format!("maxclients:{}", port.limits.max_connections),
     ];
     lines.extend(port.instruments.stats.buffer_lines());
+    let (awaited, by_groups) = port.shared.waits.awaited_keys();
     lines.extend([
         format!("blocked_clients:{}", port.clients.blocked()),
         format!("tracking_clients:{}", port.clients.tracking()),
         format!("pubsub_clients:{}", port.clients.subscribers()),
+        format!("watching_clients:{}", port.clients.watching()),
+        format!("total_blocking_keys:{awaited}"),
+        format!("total_blocking_keys_on_nokey:{by_groups}"),
     ]);
     lines
 }

@@ -345,7 +345,9 @@ impl ClientState {
         announced: Option<Announced>,
         prior_attempt: Option<PriorAttempt>,
     ) -> Dispatched {
-        let is_special = |state: &ClientState| state.read_only || state.transaction.is_some();
+        let is_special = |state: &ClientState| {
+            state.read_only || state.transaction.is_some() || !state.watched.is_empty()
+        };
         let (began, was_special) = (
             prior_attempt.map_or_else(now, |prior| prior.began),
             is_special(self),
@@ -382,6 +384,7 @@ impl ClientState {
         if was_special || is_special(self) {
             let mut info = lock(&self.client.info);
             info.read_only = self.read_only;
+            info.watched = self.watched.count();
             info.queued = self.transaction.as_ref().map(|t| (t.commands(), t.bytes));
         }
         match dispatched {

@@ -25,6 +25,7 @@ use kv_redis::table::{self, Action, Command, InTransaction, Remote};
 use kv_redis::{Reply, Words, database};
 use kv_wire::api::{MAX_BATCH, MAX_BATCH_BYTES, Op};
 use raft::measure::Limit;
+use world::sync::lock;
 
 /// The commands that a transaction may have however little memory the server has. A transaction
 /// with more commands than one write takes runs under locks.
@@ -356,6 +357,7 @@ impl ClientState {
         match (change.map(|change| *change), reply) {
             (Some(Change::Watch(versions)), reply) => {
                 self.watched.add(versions);
+                lock(&self.client.info).watched = self.watched.count();
                 reply
             }
             (Some(Change::Commands(commands, footprint)), Reply::Array(mut replies)) => {

@@ -7,7 +7,7 @@ use super::stats::{Lookups, Row, Stats};
 use crate::redis::clients::Client;
 use bytes::Bytes;
 use kv_redis::Reply;
-use kv_redis::table::Command;
+use kv_redis::table::{Action, Command};
 use raft::measure::{Kind, Outcome};
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -120,8 +120,10 @@ impl Calls {
             Reply::Array(replies) => replies,
             one => std::slice::from_ref(one),
         };
-        for word in replies.iter().filter_map(first_word) {
-            self.instruments.stats.error(word);
+        for reply in replies {
+            if let Reply::Error(text) = reply {
+                self.instruments.stats.error(text);
+            }
         }
     }
 
@@ -298,6 +300,24 @@ fn is_rejected(request: &Request<impl Words>, reply: Option<&Reply>) -> bool {
         None => false,
         Some("NOAUTH" | "NOPERM" | "MOVED" | "CROSSSLOT" | "MISCONF") => true,
         Some("TRYAGAIN" | "CLUSTERDOWN" | "UNAVAILABLE") => true,
+        // A script has run up to the command that was refused.
+        Some("OOM") => !matches!(request.command.action, Action::Script(..)),
         Some(_) => !request.command.takes(request.words.len()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_database_rejects_a_write_and_fails_a_script() {
+        let rejects = |line: &'static str| {
+            let words = Vec::from_iter(line.split(' ').map(Bytes::from));
+            let command = kv_redis::table::named(&words).expect("a command");
+            let full = Reply::Error("OOM command not allowed".into());
+            is_rejected(&Request { command, words }, Some(&full))
+        };
+        assert!(rejects("set k v") && !rejects("eval source 0"));
     }
 }

@@ -13,6 +13,8 @@ use world::sync::lock;
 const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
 /// First words of errors that are counted one by one. Further ones count only in the total.
 const MAX_ERRORS: usize = 128;
+/// Most bytes of such a word.
+const MAX_ERROR_WORD: usize = 30;
 /// Seconds for which the size of a buffer counts as recent.
 const RECENT: u64 = 8;
 
@@ -112,8 +114,13 @@ impl Stats {
         }
     }
 
-    /// Counts an error reply by its first word.
-    pub(super) fn error(&self, word: &str) {
+    /// Counts an error reply by its first word. A script can return any text, so as in Redis, one
+    /// that does not begin with a short word and a space counts as `ERR`.
+    pub(super) fn error(&self, text: &str) {
+        let word = text.split_once([' ', '\r', '\n']).map(|(word, _)| word);
+        let word = word
+            .filter(|word| word.len() <= MAX_ERROR_WORD)
+            .unwrap_or("ERR");
         self.error_replies.add(1);
         let mut errors = lock(&self.errors);
         if let Some(count) = errors.get_mut(word) {
@@ -229,7 +236,10 @@ impl Stats {
 
     /// The section `errorstats`.
     pub(in crate::redis) fn error_lines(&self) -> Vec<String> {
-        let line = |(word, count)| format!("errorstat_{word}:count={count}");
+        // These characters have a meaning in INFO.
+        let line = |(word, count): (&String, _)| {
+            format!("errorstat_{}:count={count}", word.replace([':', '#'], "_"))
+        };
         lock(&self.errors).iter().map(line).collect()
     }
 
@@ -256,6 +266,20 @@ impl Stats {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn no_error_of_a_script_breaks_the_lines_of_errorstats() {
+        world::testing::block_on_test(async {
+            let (stats, long) = (Stats::new(), "x".repeat(99) + " y");
+            for text in ["ERR\r\nrole:slave x", "alone", "", &long, "job:#1 failed"] {
+                stats.error(text);
+            }
+            assert_eq!(
+                stats.error_lines(),
+                ["errorstat_ERR:count=4", "errorstat_job__1:count=1"]
+            );
+        });
+    }
 
     #[test]
     fn the_rate_is_that_of_the_last_whole_second() {

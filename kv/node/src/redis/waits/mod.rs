@@ -48,6 +48,11 @@ impl Waits {
         self.tickets.fetch_add(1, Relaxed)
     }
 
+    /// See [`queues::WaitQueues::awaited_keys`].
+    pub(super) fn awaited_keys(&self) -> (usize, usize) {
+        lock(&self.following.queues).awaited_keys()
+    }
+
     /// In a cluster that has `shards`.
     pub(super) fn enqueue(&self, command: &Blocking, ticket: u64, shards: u32) -> Place<'_> {
         let rivalry = (command.kind as u8, command.rivals.clone().ok_or(ticket));

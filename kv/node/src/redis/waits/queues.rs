@@ -270,6 +270,16 @@ impl WaitQueues {
         self.unwanted.remove(key) && self.keys.remove(key).is_some()
     }
 
+    /// The number of keys that have waiters, and of those that have readers of a consumer group.
+    pub(super) fn awaited_keys(&self) -> (usize, usize) {
+        let is_group = |(kind, rivals): &Rivalry| *kind == Kind::Stream as u8 && rivals.is_ok();
+        let by_groups = self
+            .keys
+            .values()
+            .filter(|of| of.queues.keys().any(is_group));
+        (self.keys.len() - self.unwanted.len(), by_groups.count())
+    }
+
     /// The keys that nobody waits for.
     pub(super) fn unwanted(&self) -> impl Iterator<Item = &Bytes> {
         self.unwanted.iter()
@@ -308,6 +318,18 @@ mod tests {
         assert_eq!(woken(&queues), [0, 1, 2, 3]);
         queues.leave(0);
         assert_eq!(woken(&queues), [1, 2, 3], "its element is gone");
+    }
+
+    #[test]
+    fn a_key_counts_as_awaited_until_its_last_waiter_leaves() {
+        let mut queues = workers(2, &["a", "b"]);
+        let group = (Kind::Stream as u8, Ok("group".into()));
+        queues.join(2, vec!["a".into()], Kind::Stream, group, Arc::default());
+        let counts = [0, 1, 2].map(|ticket| {
+            queues.leave(ticket);
+            queues.awaited_keys()
+        });
+        assert_eq!(counts, [(2, 1), (1, 1), (0, 0)]);
     }
 
     #[test]

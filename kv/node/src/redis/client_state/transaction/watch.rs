@@ -42,6 +42,10 @@ impl WatchedKeys {
         self.versions.is_empty() && !self.refused
     }
 
+    pub(in crate::redis::client_state) fn count(&self) -> usize {
+        self.versions.len()
+    }
+
     pub(in crate::redis::client_state) fn bytes(&self) -> usize {
         self.bytes
     }
