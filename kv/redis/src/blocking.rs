@@ -5,7 +5,7 @@ use crate::commands::base::arguments::timeout;
 use crate::commands::base::sent::Attempt;
 use crate::commands::base::signature::Wait;
 use crate::commands::stream_reads::Reading;
-use crate::level::CORRECTED_STREAMS;
+use crate::level::{CORRECTED_STREAMS, NEWEST};
 use crate::{Kind, Op, Read, Reply, Words};
 use bytes::Bytes;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Blocking {
                 return Some(blocking);
             }
         };
-        blocking.timeout = timeout(seconds?).ok()?;
+        blocking.timeout = timeout(seconds?, NEWEST).ok()?;
         Blocking::is_nothing(&words.without_keys()).then_some(blocking)
     }
 

@@ -15,6 +15,27 @@ pub(crate) fn parse_clamped(text: &[u8]) -> Option<f64> {
     (!number.is_nan()).then_some(number)
 }
 
+/// Reads a number like `0x1f` or `-0x1.8p3`, which has at most 32 digits.
+pub(crate) fn parse_hexadecimal(text: &[u8]) -> Option<f64> {
+    let text = str::from_utf8(text).ok()?.to_ascii_lowercase();
+    let sign = if text.starts_with('-') { -1.0 } else { 1.0 };
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(&text);
+    let rest = unsigned.strip_prefix("0x")?;
+    let (mantissa, exponent) = rest.split_once('p').unwrap_or((rest, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole, fraction].concat();
+    if digits.len() > 32 || digits.starts_with('+') {
+        return None;
+    }
+    let digits = u128::from_str_radix(&digits, 16).ok()?;
+    let exponent = i64::from(exponent.parse::<i32>().ok()?) - 4 * fraction.len() as i64;
+    // The power is built from its bits, because the result of `powi` depends on the platform.
+    let biased = u64::try_from(exponent + 1023)
+        .ok()
+        .filter(|biased| (1..2047).contains(biased))?;
+    Some(sign * digits as f64 * f64::from_bits(biased << 52))
+}
+
 /// As Redis prints a score from 7.2 on.
 pub fn score(number: f64) -> String {
     match number == 0.0 && number.is_sign_negative() {

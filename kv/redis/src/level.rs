@@ -119,6 +119,8 @@ pub const FURTHER_FIELDS: u32 = 6;
 pub const GROUP_READS: u32 = 6;
 /// A shard that follows a Redis refuses other writers, and its TTLs count down while it is paused.
 pub const GUARDED_FOLLOWING: u32 = 6;
+/// The timeout of a blocking pop can be a hexadecimal number.
+pub const HEXADECIMAL_TIMEOUTS: u32 = 6;
 /// Each term begins with the clocks of the members, so deadlines run through an outage.
 pub const LOGGED_CLOCKS: u32 = 6;
 /// Every server lets `SCRIPT FLUSH` wait long, so servers may trust their cached scripts that long.

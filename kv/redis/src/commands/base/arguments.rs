@@ -1,5 +1,6 @@
 //! What parsers are given, and what they share. Errors are replies, in Redis's words.
 
+use crate::level::HEXADECIMAL_TIMEOUTS;
 use crate::{Reply, double, number};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -54,9 +55,13 @@ pub(crate) fn integer(text: &[u8]) -> Parsed<i64> {
     number::integer(text).ok_or_else(not_an_integer)
 }
 
-/// The timeout of a pop, in seconds.
-pub(crate) fn timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
-    match double::parse(text).map(|seconds| (seconds * 1000.0).ceil()) {
+/// The timeout of a pop, in seconds, as a group of this level reads it.
+pub(crate) fn timeout(text: &[u8], level: u32) -> Result<Option<Duration>, Reply> {
+    let hexadecimal = || double::parse_hexadecimal(text).filter(|_| level >= HEXADECIMAL_TIMEOUTS);
+    match double::parse(text)
+        .or_else(hexadecimal)
+        .map(|seconds| (seconds * 1000.0).ceil())
+    {
         None => Err(Reply::error("timeout is not a float or out of range")),
         Some(0.0) => Ok(None),
         Some(..0.0) => Err(Reply::error("timeout is negative")),
@@ -85,5 +90,32 @@ impl<'a> Options<'a> {
         };
         self.rest = rest;
         Ok(first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_can_be_hexadecimal_from_level_6_on() {
+        let no_float = Err(Reply::error("timeout is not a float or out of range"));
+        for (text, expected) in [
+            ("0x10", Ok(Some(Duration::from_secs(16)))),
+            ("+0X.Cp1", Ok(Some(Duration::from_millis(1500)))),
+            ("0x0", Ok(None)),
+            ("-0x1", Err(Reply::error("timeout is negative"))),
+            (
+                "0x7FFFFFFFFFFFFF",
+                Err(Reply::error("timeout is out of range")),
+            ),
+            ("0x", no_float.clone()),
+            ("0x+1", no_float.clone()),
+            ("0x1p", no_float.clone()),
+            ("0x1p9999", no_float.clone()),
+        ] {
+            assert_eq!(timeout(text.as_bytes(), 6), expected, "{text}");
+            assert_eq!(timeout(text.as_bytes(), 5), no_float, "{text}");
+        }
     }
 }

@@ -146,7 +146,7 @@ impl<'a> Cx<'a> {
         if options.len() > 2 {
             return syntax();
         } else if from > 0 {
-            timeout(&self.args[0])?;
+            timeout(&self.args[0], self.db.level())?;
         }
         Ok((keys, end, count))
     }
@@ -154,7 +154,7 @@ impl<'a> Cx<'a> {
     /// The keys of `BLPOP` and its like, which a timeout follows.
     pub(crate) fn before_timeout(&self) -> CommandResult<&'a [Bytes]> {
         let (keys, seconds) = self.args.split_at(self.args.len() - 1);
-        timeout(&seconds[0]).map(|_| keys)
+        timeout(&seconds[0], self.db.level()).map(|_| keys)
     }
 }
 
