@@ -41,6 +41,16 @@ impl<T: std::fmt::Display> From<T> for Error {
     }
 }
 
+/// The end of the error for a form that Redis has and Holdfast does not.
+const UNSUPPORTED: &str = "is not supported";
+
+impl Error {
+    /// Whether it refuses a path that Redis may accept.
+    pub fn is_unsupported(&self) -> bool {
+        self.0.ends_with(UNSUPPORTED)
+    }
+}
+
 fn too_many_values() -> Error {
     format!("a document has at most {MAX_VALUES} values").into()
 }

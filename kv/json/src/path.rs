@@ -10,7 +10,7 @@
 //!  op        ==  !=  <  <=  >  >=  =~
 //! ```
 
-use crate::{Error, Value};
+use crate::{Error, UNSUPPORTED, Value};
 use std::borrow::Cow;
 
 /// Most bytes of a path.
@@ -19,6 +19,11 @@ const MAX_PATH: usize = 64 << 10;
 const MAX_NESTING: usize = 32;
 /// What may stand between the parts of a path.
 const WHITE_SPACE: &[char] = &[' ', '\t', '\n', '\r'];
+
+/// The operators of Redis's newest syntax that are words.
+const WORD_OPERATORS: [&str; 8] = [
+    "in", "nin", "subsetof", "anyof", "noneof", "size", "sizeof", "empty",
+];
 
 /// A path.
 #[derive(Debug)]
@@ -86,6 +91,10 @@ impl<'a> Path<'a> {
     /// The error names the place at which it is none.
     pub fn parse(text: &'a [u8]) -> Result<Path<'a>, Error> {
         let path = Path::parse_with(text, true)?;
+        let fails = |segment: &Segment<'_>| matches!(&segment.selector, Selector::Filter(filter) if filter.needs_unicode_class());
+        if path.segments.iter().any(fails) {
+            return Err(format!("a Unicode class in a regular expression {UNSUPPORTED}").into());
+        }
         match path.is_root() && path.is_legacy && path.text != "." {
             true => Err("JSONPath syntax error: the path has only white space".into()),
             false => Ok(path),
@@ -130,7 +139,11 @@ impl<'a> Path<'a> {
             None => {
                 let at = text.len() - parser.rest.len();
                 let rest = String::from_iter(parser.rest.chars().take(20));
-                Err(format!("JSONPath syntax error at offset {at}, before '{rest}'").into())
+                let error = format!("JSONPath syntax error at offset {at}, before '{rest}'");
+                Err(match newer_form(parser.rest).filter(|_| is_strict) {
+                    Some(form) => format!("{error}: {form} {UNSUPPORTED}").into(),
+                    None => error.into(),
+                })
             }
         }
     }
@@ -162,6 +175,47 @@ impl<'a> Path<'a> {
         let is_single = self.segments.iter().all(|segment| step(segment).is_some());
         is_single.then_some((self, last))
     }
+}
+
+impl Filter<'_> {
+    /// Whether nothing passes without a pattern that has a class like `\p{L}`. The engine lacks
+    /// those, so such a pattern matches nothing.
+    fn needs_unicode_class(&self) -> bool {
+        match self {
+            Filter::Any(parts) => parts.iter().all(Filter::needs_unicode_class),
+            Filter::All(parts) => parts.iter().any(Filter::needs_unicode_class),
+            Filter::Compare(terms, Operator::Matches)
+                if let Term::Literal(Value::String(pattern)) = &terms[1] =>
+            {
+                (pattern.split(r"\\")).any(|part| part.contains(r"\p") || part.contains(r"\P"))
+            }
+            Filter::Compare(..) | Filter::Exists(_) => false,
+        }
+    }
+}
+
+/// Names the form of Redis's newest syntax that begins where the parser has stopped, if one does.
+fn newer_form(rest: &str) -> Option<String> {
+    let is_in_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let after = rest.trim_start_matches(is_in_word);
+    let word = &rest[..rest.len() - after.len()];
+    let form = match (word, after.trim_start().as_bytes()) {
+        _ if WORD_OPERATORS.contains(&word) => return Some(format!("the operator `{word}`")),
+        (_, [b'(', ..]) => "a function or a computed value",
+        (
+            "",
+            [
+                b'+' | b'-' | b'*' | b'/' | b'%',
+                b' ' | b'@' | b'$' | b'(',
+                ..,
+            ],
+        ) => "arithmetic",
+        ("", [b'!', b' ' | b'@' | b'$' | b'(' | b'a'..=b'z', ..]) => "the operator `!`",
+        ("", [b'~', ..]) => "the operator `~`",
+        ("", [b'[' | b'{', ..]) => "an array or an object in a filter",
+        _ => return None,
+    };
+    Some(form.to_owned())
 }
 
 /// The character that stands behind a backslash as `u00fc`, or as a pair of those, and its bytes.
@@ -360,5 +414,33 @@ mod tests {
             assert!(Path::parse_at_level_5(text).is_ok());
         }
         assert!(Path::parse(br"$[?(@.a=~'\d')]").is_ok());
+    }
+
+    #[test]
+    fn the_newest_syntax_is_refused_by_name_from_level_6_on() {
+        for (text, form) in [
+            ("$[?@.a in [1]]", "`in`"),
+            ("$[?(length(@) > 2)]", "function"),
+            ("$.a.length()", "function"),
+            ("$.a + 1", "arithmetic"),
+            ("$[?-@.a == 1]", "arithmetic"),
+            ("$[?!@.a]", "`!`"),
+            ("$.a~", "`~`"),
+            ("$[?(@ == [1])]", "an array"),
+        ] {
+            let error = Path::parse(text.as_bytes()).unwrap_err();
+            assert!(error.is_unsupported() && error.0.contains(form), "{text}");
+            let released = Path::parse_at_level_5(text.as_bytes()).unwrap_err();
+            assert!(!released.is_unsupported(), "{text}");
+        }
+        assert!(!Path::parse(b"$.a b").unwrap_err().is_unsupported());
+    }
+
+    #[test]
+    fn a_path_that_needs_a_unicode_class_is_refused_from_level_6_on() {
+        let text = br"$[?(@.a && @.b=~'^\\p{Lu}')]";
+        assert!(Path::parse(text).unwrap_err().is_unsupported());
+        assert!(Path::parse_at_level_5(text).is_ok());
+        assert!(Path::parse(br"$[?(@.b=~'\\\\p')]").is_ok());
     }
 }
