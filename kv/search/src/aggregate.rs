@@ -26,6 +26,8 @@ const MAX_APPLIED: usize = 4 * MAX_ANSWER;
 pub(crate) struct Pipeline {
     /// The option `ADDSCORES`.
     pub(crate) adds_scores: bool,
+    /// The option `WITHCOUNT`.
+    has_exact_total: bool,
     /// The columns of `LOAD`, until [`Pipeline::resolve`] moves them into the request.
     loaded: Vec<Column>,
     steps: Vec<Step>,
@@ -57,6 +59,7 @@ impl Pipeline {
     pub(crate) fn set(&mut self, option: &str, args: &mut Arguments<'_>) -> CommandResult<bool> {
         match option {
             "ADDSCORES" => self.adds_scores = true,
+            "WITHCOUNT" => self.has_exact_total = true,
             "WITHCURSOR" => self.cursor = Some(CursorOptions::parse(args)?),
             "LOAD" if self.is_grouped() => return fail("LOAD must come before GROUPBY"),
             "LOAD" if args.takes("*") => self.loaded.push(Column {
@@ -72,13 +75,18 @@ impl Pipeline {
                 self.steps.push(Step::Apply(Expression::parse(text)?, name));
             }
             "GROUPBY" => {
-                let by = names(args, option)?.iter().map(bare).collect();
+                let by = Vec::from_iter(names(args, option)?.iter().map(bare));
                 let mut reducers = Vec::new();
                 while args.takes("REDUCE") {
                     if reducers.len() == MAX_STEPS {
                         return fail(format_args!("GROUPBY has at most {MAX_STEPS} reducers"));
                     }
                     reducers.push(Reducer::parse(args)?);
+                }
+                let mut all = by.iter().chain(reducers.iter().map(|of| &of.name));
+                let mut seen = BTreeSet::new();
+                if let Some(name) = all.find(|name| !seen.insert(*name)).map(|name| shown(name)) {
+                    return fail(format_args!("Property `{name}` specified more than once"));
                 }
                 self.steps.push(Step::Group(Grouping { by, reducers }));
             }
@@ -92,11 +100,16 @@ impl Pipeline {
                 }
                 let most = args.takes("MAX").then(|| args.count("MAX")).transpose()?;
                 let arrange = self.arrange();
-                arrange.by = by;
-                // `MAX 0` sets no limit of its own.
-                if let Some(most @ 1..) = most {
-                    arrange.count = most.min(MAX_RESULTS);
+                if !arrange.by.is_empty() {
+                    return fail("a second SORTBY needs a GROUPBY before it");
                 }
+                arrange.by = by;
+                // `MAX` replaces the count of an earlier `LIMIT`, unless that asks for no rows.
+                arrange.count = match most {
+                    Some(0) if arrange.count > 0 => DEFAULT_PAGE_SIZE,
+                    Some(most) if arrange.count > 0 => most.min(MAX_RESULTS),
+                    _ => arrange.count,
+                };
             }
             "LIMIT" => {
                 let (limit, arrange) = (limit(args)?, self.arrange());
@@ -146,6 +159,9 @@ impl Pipeline {
             let (name, source) = ("__score".into(), Source::Score);
             names.1.insert(0, Column { name, source });
         }
+        if returns_arrays {
+            self.load_grouped(names);
+        }
         let mut scope = Scope::default();
         for mut column in std::mem::take(&mut self.loaded) {
             names.resolve(&mut column);
@@ -184,16 +200,38 @@ impl Pipeline {
         Ok(())
     }
 
+    /// Loads the fields that the first `GROUPBY` needs from the document, so that they are shown as
+    /// arrays like all that is loaded.
+    fn load_grouped(&mut self, names: &Names<'_>) {
+        let first = self.steps.iter().find_map(|step| match step {
+            Step::Group(grouping) => Some(&grouping.by),
+            _ => None,
+        });
+        for name in first.into_iter().flatten() {
+            if names.is_unsortable(name) && self.loaded.iter().all(|of| of.name != name) {
+                let (name, source) = (name.clone(), Source::Path(name.clone()));
+                self.loaded.push(Column { name, source });
+            }
+        }
+    }
+
     /// Returns the leading steps that work on single rows, and the steps after them.
     fn split(&self) -> (&[Step], &[Step]) {
         let leading = self.steps.iter().take_while(|step| step.is_per_row());
         self.steps.split_at(leading.count())
     }
 
-    /// The `SORTBY` and `LIMIT` that follow the leading steps on single rows, if any do.
+    /// Whether the total leaves out the matches that the leading steps drop. The leaders then send
+    /// all other rows, and the coordinator counts them.
+    fn counts_rows(&self) -> bool {
+        let is_filter = |step: &Step| matches!(step, Step::Filter(_));
+        self.has_exact_total && self.split().0.iter().any(is_filter)
+    }
+
+    /// The `SORTBY` and `LIMIT` that the leaders apply after the leading steps on single rows.
     fn first_arrange(&self) -> Option<&Arrange> {
         match self.split().1.first()? {
-            Step::Arrange(arrange) => Some(arrange),
+            Step::Arrange(arrange) if !self.counts_rows() => Some(arrange),
             _ => None,
         }
     }
@@ -212,6 +250,7 @@ impl Pipeline {
 
     /// The names of the properties that [`Pipeline::rank`] reads. `None`: all matches are kept.
     pub(crate) fn ranked_by(&mut self) -> Option<Vec<Bytes>> {
+        self.first_arrange()?;
         let mut names = Vec::new();
         for step in &mut self.steps {
             match step {
@@ -260,7 +299,7 @@ impl Pipeline {
             _ => hits.collect::<CommandResult<_>>()?,
         };
         // Only the coordinator can skip the offset, because any leader may have the rows before it.
-        if let Some(Step::Arrange(arrange)) = rest.first() {
+        if let Some(arrange) = self.first_arrange() {
             kept.sort_by_cached_key(|(_, row)| arrange.rank(row));
             kept.truncate(arrange.offset + arrange.count);
         }
@@ -273,15 +312,22 @@ impl Pipeline {
     }
 
     /// Executes the second phase on the partial results of all leaders. If there is a `GROUPBY`,
-    /// `total` becomes the number of groups that the last one has made.
+    /// `total` becomes the number of groups that the last one has made. With `WITHCOUNT`, it
+    /// leaves out the rows that filters drop.
     pub(crate) fn finish(&self, hits: Vec<Hit>, total: &mut u64) -> CommandResult<Vec<Row>> {
         let mut rows = Vec::from_iter(hits.into_iter().map(|hit| hit.row));
         let mut room = MAX_APPLIED;
+        if self.counts_rows() {
+            *total = rows.len() as u64;
+        }
         for (number, step) in self.split().1.iter().enumerate() {
             match step {
                 Step::Filter(_) | Step::Apply(..) => {
                     for row in std::mem::take(&mut rows) {
                         let row = per_row(std::slice::from_ref(step), Cow::Owned(row), &mut room)?;
+                        if row.is_none() && self.has_exact_total {
+                            *total = total.saturating_sub(1);
+                        }
                         rows.extend(row.map(Cow::into_owned));
                     }
                 }

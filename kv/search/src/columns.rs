@@ -63,6 +63,14 @@ pub(crate) fn paths(args: &mut Arguments<'_>, option: &str) -> CommandResult<Vec
             true => args.value("AS")?.clone(),
             false => path.clone(),
         };
+        // Results lack the value of an invalid JSON path, as in Redis. One that is valid there must
+        // not look like that.
+        if let [b'$', b'.' | b'[', ..] = path[..]
+            && let Err(error) = kv_json::Path::parse(&path)
+            && error.is_unsupported()
+        {
+            return fail(error.0);
+        }
         let source = Source::Path(path);
         columns.push(Column { name, source });
         if columns.len() > MAX_COLUMNS {
@@ -94,8 +102,8 @@ impl Names<'_> {
     }
 
     /// Takes a number that a pipeline loads from the entry, so that the document need not be read.
-    /// A JSON path may lead to an array, of which the entry has only the first number. As in Redis,
-    /// that stands for the array if the field is `SORTABLE`.
+    /// A JSON path may lead to an array, of which the entry has only the first number. That stands
+    /// for the array if the field is `SORTABLE`.
     pub(crate) fn prefer_entry(&self, column: &mut Column) {
         let is_same = |field: &Field| {
             matches!(&column.source, Source::Path(path) if *path == field.path)
@@ -118,6 +126,12 @@ impl Names<'_> {
                 Source::Field(_) | Source::Key => has_all,
                 Source::Score | Source::Distance(_) => false,
             })
+    }
+
+    /// Whether this is the name of a field that is neither `SORTABLE` nor a vector.
+    pub(crate) fn is_unsortable(&self, name: &[u8]) -> bool {
+        let field = self.0.field_number(name).map(|at| &self.0.fields[at]);
+        field.is_some_and(|of| !of.has(Flag::Sortable) && !matches!(of.field_type, Type::Vector(_)))
     }
 
     /// Like [`Names::need`] for a value that groups are made by. The entry has only the first

@@ -199,7 +199,11 @@ impl Reducer {
         match input {
             None => partial.count = 1.0,
             Some(None | Some(Value::Null)) => {}
-            Some(Some(value)) if self.collects() => partial.values.extend(value.into_items()),
+            Some(Some(value)) if self.function == Function::ToList => {
+                partial.values.extend(value.into_items());
+            }
+            // A list counts as one value.
+            Some(Some(value)) if self.collects() => partial.values.extend([value]),
             Some(Some(value)) => {
                 if let Some(number) = value.number() {
                     (partial.count, partial.number) = (1.0, number);
@@ -212,7 +216,11 @@ impl Reducer {
     fn result(&self, partial: Partial) -> Value {
         Value::Number(match self.function {
             Function::Count => partial.count,
-            Function::Avg => partial.number / partial.count.max(1.0),
+            // These are Redis's results for a group without any number.
+            Function::Sum | Function::Avg if partial.count == 0.0 => f64::NAN,
+            Function::Min if partial.count == 0.0 => f64::INFINITY,
+            Function::Max if partial.count == 0.0 => f64::NEG_INFINITY,
+            Function::Avg => partial.number / partial.count,
             Function::Sum | Function::Min | Function::Max => partial.number,
             Function::CountDistinct => partial.values.len() as f64,
             Function::ToList => return Value::List(partial.values.into_iter().collect()),

@@ -141,8 +141,10 @@ impl Expression {
             Expression::All(operands) => !any_is(operands, false)?,
             Expression::Any(operands) => any_is(operands, true)?,
             Expression::Compare(both, holds) => {
-                let both = both[0].present(row)?.zip(both[1].present(row)?);
-                (both.and_then(|(left, right)| compare(&left, &right))).is_some_and(holds)
+                match both[0].present(row)?.zip(both[1].present(row)?) {
+                    Some((left, right)) => compare(&left, &right, *holds)?,
+                    None => false,
+                }
             }
         };
         Ok(Value::Number(u8::from(truth).into()))
@@ -154,13 +156,21 @@ impl Expression {
     }
 }
 
-/// Two texts are compared as texts, and a text with a number as a number, if it is one.
-fn compare(left: &Value, right: &Value) -> Option<Ordering> {
-    let are_texts = matches!((left, right), (Value::Text(_), Value::Text(_)));
-    match left.number().zip(right.number()).filter(|_| !are_texts) {
-        Some((left, right)) => left.partial_cmp(&right),
-        None => Some(left.cmp(right)),
-    }
+/// Whether the ordering of two values passes a test. Two texts are compared as texts, and a text
+/// with a number as a number. As in Redis, null comes first, and NaN equals every number.
+fn compare(left: &Value, right: &Value, holds: fn(Ordering) -> bool) -> Result<bool, Undefined> {
+    let error = |text: &str| Err(Undefined::Error(text.to_owned()));
+    // Only `==` and `!=` treat both directions alike.
+    let needs_order = holds(Ordering::Less) != holds(Ordering::Greater);
+    Ok(holds(match (left, right) {
+        (Value::Null, _) | (_, Value::Null) | (Value::Text(_), Value::Text(_)) => left.cmp(right),
+        (Value::List(_), Value::List(_)) => return error("comparing lists is not supported"),
+        _ => match left.number().zip(right.number()) {
+            Some((left, right)) => left.partial_cmp(&right).unwrap_or(Ordering::Equal),
+            None if needs_order => return error("Could not convert a value to a number"),
+            None => Ordering::Less,
+        },
+    }))
 }
 
 impl Undefined {

@@ -137,7 +137,11 @@ impl<'a> Parser<'a> {
 
     fn operand(&mut self) -> CommandResult<Expression> {
         if self.takes("!") {
-            return Ok(Expression::Not(self.comparison()?.into()));
+            // As in Redis, two negations leave the value as it is, so `!!5` is 5.
+            return Ok(match self.comparison()? {
+                Expression::Not(inner) => *inner,
+                other => Expression::Not(other.into()),
+            });
         } else if self.takes("(") {
             let inner = self.any()?;
             return self.closed(inner);
@@ -187,6 +191,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses a quoted text. A backslash escapes only punctuation and white space.
     fn text(&mut self, quote: u8) -> CommandResult<Value> {
         let (mut text, mut rest) = (Vec::new(), &self.rest[1..]);
         while let Some(byte) = rest.split_off_first() {
@@ -194,7 +199,9 @@ impl<'a> Parser<'a> {
                 self.rest = rest;
                 return Ok(Value::Text(text.into()));
             }
-            let escaped = (*byte == b'\\').then(|| rest.split_off_first());
+            let is_escaped = |next: &u8| next.is_ascii_punctuation() || next.is_ascii_whitespace();
+            let escapes = *byte == b'\\' && rest.first().is_some_and(is_escaped);
+            let escaped = escapes.then(|| rest.split_off_first());
             text.push(*escaped.flatten().unwrap_or(byte));
         }
         self.error()

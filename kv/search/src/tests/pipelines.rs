@@ -15,6 +15,10 @@ fn expressions_have_the_values_that_redis_gives_them() {
         ("(@n<1000)+(@n==7)", "2"),
         ("!@n==8", "1"),
         ("0||'a'&&!0", "1"),
+        ("!!@n", "7"),
+        (r"'a\b\'c'", r"a\b'c"),
+        ("('a'==1)+('a'!=1)*2+(null<0)*4", "6"),
+        ("(0/0==1)+(0/0>=1)*2+(0/0>1)*4", "3"),
         ("floor(log2(@n))+ABS(-2)+sqrt(16)", "8"),
         ("upper(substr('abcdef',-4,-1))", "CDE"),
         ("lower(7)", "nil"),
@@ -88,6 +92,53 @@ fn steps_see_what_earlier_ones_have_made() {
 }
 
 #[test]
+fn reducers_give_what_redis_gives_for_no_numbers_and_for_lists() {
+    for (reducer, value) in [
+        ("SUM", "nan"),
+        ("AVG", "nan"),
+        ("MIN", "inf"),
+        ("MAX", "-inf"),
+        ("COUNT_DISTINCT", "1"),
+    ] {
+        let line = format!("* APPLY split('x,y') AS l GROUPBY 0 REDUCE {reducer} 1 @l AS r");
+        assert_eq!(aggregate(&line), format!("(1 (r {value}))"));
+    }
+}
+
+#[test]
+fn max_replaces_an_earlier_limit_unless_that_is_0() {
+    let sorted = |limit, max| aggregate(&format!("@n:[1·9] LIMIT 0 {limit} SORTBY 1 @n MAX {max}"));
+    assert_eq!(sorted(1, 0), "(2 (n 2.5) (n 7))");
+    assert_eq!(sorted(0, 1), "(2)");
+}
+
+#[test]
+fn withcount_leaves_out_what_filters_drop() {
+    for (steps, reply) in [
+        ("FILTER @n>0 SORTBY 2 @n DESC MAX 1", "(2 (n 7))"),
+        ("FILTER @n>=0 LIMIT 0 0", "(3)"),
+        (
+            "GROUPBY 1 @u REDUCE COUNT 0 AS k FILTER @k>1",
+            "(1 (u nil k 2))",
+        ),
+    ] {
+        assert_eq!(aggregate(&format!("* WITHCOUNT {steps}")), reply, "{steps}");
+    }
+}
+
+#[test]
+fn ambiguous_steps_are_refused() {
+    for (line, words) in [
+        ("* FILTER 'a'>1", "to a number"),
+        ("* FILTER split('a')==split('a')", "lists"),
+        ("* SORTBY 1 @n SORTBY 1 @t", "second SORTBY"),
+        ("* GROUPBY 1 @t REDUCE COUNT 0 AS t", "more than once"),
+    ] {
+        assert!(aggregate(line).contains(words), "{line}");
+    }
+}
+
+#[test]
 fn added_scores_are_those_of_a_search() {
     let searched = search(Command::Search, "cat WITHSCORES NOCONTENT LIMIT 0 1");
     let score = searched.trim_end_matches(')').rsplit(' ').next().unwrap();
@@ -116,6 +167,13 @@ fn dialect_3_shows_arrays_and_computes_with_their_first_elements() {
         let line = format!("* LOAD 1 @price {steps} DIALECT 3");
         assert_eq!(search_in(ORDERS, &PLACED, Command::Aggregate, &line), reply);
     }
+}
+
+#[test]
+fn dialect_3_shows_what_it_groups_by_as_an_array() {
+    let line = "* FILTER @price>9 GROUPBY 1 @price SORTBY 2 @price DESC DIALECT 3";
+    let reply = search_in(ORDERS, &PLACED, Command::Aggregate, line);
+    assert_eq!(reply, "(2 (price [100]) (price [10]))");
 }
 
 #[test]
