@@ -4,6 +4,7 @@
 mod cache;
 mod moments;
 mod pipelines;
+mod readings;
 mod scores;
 
 use crate::messages::{Counts, Hit, PassResult, ResultVersion};

@@ -5,7 +5,7 @@
 //! The *dialect* is the version of the query syntax, which the option `DIALECT` selects. It is 1 by
 //! default. A [`Token::Mark`] is a punctuation character.
 
-use super::lexer::{Token, find, unescaped};
+use super::lexer::{Token, find, unescaped, word_len};
 use super::parser::Parser;
 use super::{Node, Pattern, Probe};
 use crate::definition::{Flag, Type};
@@ -17,6 +17,8 @@ use std::ops::RangeInclusive;
 
 /// The most *probes* in a query, which are the vectors that it measures distances from.
 const MAX_PROBES: usize = 64;
+/// Each word of a tag ends at the first of these bytes that has no backslash before it.
+const TAG_WORD_ENDS: &[u8] = b"|}* \t\r\n";
 /// Options of `KNN` that tune the approximate search of Redis. They are accepted and ignored.
 const HINTS: [&str; 5] = [
     "ef_runtime",
@@ -63,7 +65,7 @@ fn between(low: Bound, high: Bound) -> RangeInclusive<u64> {
     first..=last
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     /// Returns the number of the field with this name and type. If there is no such field, dialect
     /// 1 gets `None`, which matches nothing, and the later dialects get an error.
     pub(super) fn field(&self, name: &[u8], type_name: &str) -> CommandResult<Option<usize>> {
@@ -141,20 +143,9 @@ impl Parser<'_> {
     /// Parses one tag. The flags say whether it has a star before it, and whether it has one after
     /// it.
     fn tag(&mut self) -> CommandResult<(Vec<u8>, [bool; 2])> {
-        let rest = self.lexer.rest();
-        let rest = rest.strip_prefix(b"*").unwrap_or(rest);
-        // An apostrophe that opens no quoted text is part of a word.
-        if matches!(rest, [b'"' | b'$', ..]) || self.lexer.quoted(rest).is_some() {
-            return match self.lexer.next() {
-                Token::Starred(token, open) => Ok((self.text_of(&token)?, open)),
-                token => Ok((self.text_of(&token)?, [false; 2])),
-            };
-        }
         let (before, mut words) = (self.lexer.takes_text(b"*"), Vec::new());
-        // Each word ends at the first of these bytes that has no backslash before it.
-        while let Some(len @ 1..) = find(self.lexer.rest(), b"|}* \t\r\n") {
-            words.push(unescaped(&self.lexer.rest()[..len]));
-            self.lexer.at += len;
+        while let Some(len @ 1..) = find(self.lexer.rest(), TAG_WORD_ENDS) {
+            words.push(unescaped(self.tag_word(len)?));
             self.lexer.skip_space();
         }
         match words.is_empty() {
@@ -163,16 +154,37 @@ impl Parser<'_> {
         }
     }
 
+    /// Takes a part of a tag: a quoted text, a parameter, or else the next `len` bytes.
+    fn tag_word(&mut self, len: usize) -> CommandResult<&'a [u8]> {
+        let rest = self.lexer.rest();
+        let (len, word) = match &rest[..len] {
+            _ if let Some(text) = self.lexer.quoted(rest) => (text.len() + 2, text),
+            [b'$', name @ ..] if word_len(name) == name.len() => (len, &self.parameter(name)?[..]),
+            [b'"' | b'$', ..] => return self.syntax_error(),
+            [b'%', _, .., b'%'] => return unsupported("a fuzzy tag"),
+            [b'w', b'\'', ..] => return fail("a pattern `w'…'` is a whole tag, from DIALECT 2 on"),
+            // Dialect 1 has no single quotes, but Redis passes over them.
+            word if self.options.dialect == 1 => {
+                let word = word.strip_prefix(b"'").unwrap_or(word);
+                let inner = word.strip_suffix(b"'").filter(|it| !it.ends_with(b"\\"));
+                (len, inner.unwrap_or(word))
+            }
+            word => (len, word),
+        };
+        self.lexer.at += len;
+        match rest.get(len).is_some_and(|end| TAG_WORD_ENDS.contains(end)) {
+            true => Ok(word),
+            false => self.syntax_error(),
+        }
+    }
+
     fn number(&mut self) -> CommandResult<f64> {
         let is_negated = self.lexer.takes(&Token::Mark(b'-'));
         let token = self.lexer.next();
-        let text = self.text_of(&token)?;
-        match double::parse(&text) {
+        let text = self.written(&token)?;
+        match double::parse(text) {
             Some(number) => Ok(if is_negated { -number } else { number }),
-            None => fail(format_args!(
-                "Syntax error: `{}` is no number",
-                shown(&text)
-            )),
+            None => fail(format_args!("Syntax error: `{}` is no number", shown(text))),
         }
     }
 
@@ -213,11 +225,17 @@ impl Parser<'_> {
         {
             return Ok(Node::Near(field, self.circle()?));
         }
+        let start = self.lexer.at;
         let (field, low) = (self.field(name, "NUMERIC")?, self.bound()?);
         // From dialect 2 on, `[5]` means `[5 5]`.
         let is_alone =
             self.lexer.peek() == Token::Mark(b']') && !low.is_excluded && self.options.dialect > 1;
         let high = if is_alone { low } else { self.bound()? };
+        // Without such a field, which dialect 1 allows, only a third number shows a circle.
+        if field.is_none() && self.lexer.peek() != Token::Mark(b']') {
+            self.lexer.at = start;
+            return self.circle().map(|_| Node::NOTHING);
+        }
         self.expect(&Token::Mark(b']'))?;
         Ok(field.map_or(Node::NOTHING, |field| {
             Node::Range(field, between(low, high))
@@ -228,7 +246,7 @@ impl Parser<'_> {
     fn circle(&mut self) -> CommandResult<Circle> {
         let centre = geo::checked([self.number()?, self.number()?]).or_else(fail)?;
         let (radius, unit) = (self.number()?, self.lexer.next());
-        let Some(unit) = geohash::unit(&self.text_of(&unit)?) else {
+        let Some(unit) = geohash::unit(self.written(&unit)?) else {
             return fail("Invalid GeoFilter unit");
         };
         self.expect(&Token::Mark(b']'))?;
@@ -248,6 +266,11 @@ impl Parser<'_> {
             return Ok(None);
         };
         let field = self.field(name, "NUMERIC")?;
+        // The lexer would pass over the rest of an unknown operator, and read `<>` as `<`.
+        self.lexer.skip_space();
+        if matches!(self.lexer.rest(), [b'<' | b'>' | b'=' | b'!', ..]) {
+            return self.syntax_error();
+        }
         // `<` and `>` exclude the number. The infinite end of a range is included (`false`).
         let bound = Bound::new(self.number()?, sign.len() == 1);
         let range = match sign {
@@ -300,14 +323,17 @@ impl Parser<'_> {
             return self.syntax_error();
         }
         let count = self.lexer.next();
-        let count = arguments::count(&self.text_of(&count)?, "KNN")?;
+        let count = arguments::count(self.written(&count)?, "KNN")?;
         let Token::Field(field) = self.lexer.next() else {
             return self.syntax_error();
         };
         let (probe, mut options) = (self.probe(field)?, Vec::new());
         while let Token::Word(option) = self.lexer.peek() {
             let (_, value) = (self.lexer.next(), self.lexer.next());
-            options.push((shown(option).to_ascii_lowercase(), self.text_of(&value)?));
+            options.push((
+                shown(option).to_ascii_lowercase(),
+                self.written(&value)?.to_vec(),
+            ));
         }
         self.expect(&Token::Mark(b']'))?;
         let mut name = [b"__", &unescaped(field)[..], b"_score"].concat();

@@ -1,6 +1,9 @@
 //! Splits the text of a query into tokens for the parser. Punctuation that has no meaning separates
 //! tokens, as white space does.
 
+/// What separates the words of a phrase. Unlike in a document, `$` does not.
+const PHRASE_SEPARATORS: &[u8] = b" \t\n\x0c\r!\"#%&'()*+,-./:;<=>?@[]^`{|}~";
+
 /// A token of a query. Its text still has the backslashes of escapes: see [`unescaped`].
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token<'a> {
@@ -39,7 +42,7 @@ fn is_in_word(byte: u8) -> bool {
 }
 
 /// The length of the word at the start of `text`, or 0 if there is none.
-fn word_len(text: &[u8]) -> usize {
+pub(super) fn word_len(text: &[u8]) -> usize {
     let mut len = 0;
     loop {
         len += match text[len..] {
@@ -58,7 +61,10 @@ fn number_len(text: &[u8], dialect: usize) -> usize {
     };
     let is = |at: usize, any: &[u8]| text.get(at).is_some_and(|byte| any.contains(byte));
     let sign = usize::from(is(0, b"+-"));
-    if (text.get(sign..sign + 3)).is_some_and(|word| word.eq_ignore_ascii_case(b"inf")) {
+    // Dialect 1 knows it only in lower case, so `-Info` negates a word there.
+    let is_infinity =
+        |word: &[u8]| word == b"inf" || dialect > 1 && word.eq_ignore_ascii_case(b"inf");
+    if text.get(sign..sign + 3).is_some_and(is_infinity) {
         return sign + 3;
     }
     // In dialect 1 a plus separates tokens.
@@ -95,6 +101,30 @@ pub(super) fn unescaped(text: &[u8]) -> Vec<u8> {
         plain.push(*bytes.next_if(is_escaped).unwrap_or(byte));
     }
     plain
+}
+
+/// Splits the text between two quotation marks into its words, which keep their escapes.
+pub(super) fn phrase_words(text: &[u8], dialect: usize) -> Vec<&[u8]> {
+    // Dialect 1 reads the usual tokens, so `3.14` is one word. Redis refuses a phrase with any
+    // other token, and here it is split as in the later dialects.
+    if dialect == 1 {
+        let (at, mut words) = (0, Vec::new());
+        let mut lexer = Lexer { text, at, dialect };
+        loop {
+            match lexer.next() {
+                Token::Word(word) | Token::Number(word) => words.push(word),
+                Token::End => return words,
+                _ => break,
+            }
+        }
+    }
+    let (mut rest, mut words) = (text, Vec::new());
+    while !rest.is_empty() {
+        let len = find(rest, PHRASE_SEPARATORS).unwrap_or(rest.len());
+        words.extend((len > 0).then_some(&rest[..len]));
+        rest = rest.get(len + 1..).unwrap_or_default();
+    }
+    words
 }
 
 impl<'a> Lexer<'a> {
@@ -162,7 +192,7 @@ impl<'a> Lexer<'a> {
         let (mark, after) = text
             .split_first()
             .filter(|(mark, _)| b"\"'".contains(mark))?;
-        (*mark == b'"' || self.dialect > 1 || after.starts_with(b"'")).then_some(())?;
+        (*mark == b'"' || self.dialect > 1).then_some(())?;
         Some(&after[..find(after, &[*mark])?])
     }
 

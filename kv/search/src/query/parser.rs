@@ -7,8 +7,10 @@
 //! | `x y \| z` | `x (y \| z)`, unless `x y` are words | `(x y) \| z` |
 //! | `-x y` | `-(x y)` | `(-x) y` |
 //! | `@f:a b \| c` | `@f:(a b \| c)` | `(@f:a b) \| c`, with only `a` in the field |
+//! | `a \| b @f:c` | `(a \| b) @f:c` | `a \| (b @f:c)` |
+//! | `a \| b \| c @f:d` | `(a \| b \| c) @f:d` | the same, if no field is named before `@f` |
 
-use super::lexer::{Lexer, Token, unescaped};
+use super::lexer::{Lexer, Token, phrase_words, unescaped};
 use super::{Node, Pattern, Probe, Query, Texts};
 use crate::definition::{Definition, Flag, Type};
 use crate::{CommandResult, MAX_DEPTH, MAX_TERMS, fail, shown, text, unsupported};
@@ -36,6 +38,8 @@ pub(super) struct Parser<'a> {
     texts: Texts,
     words: Vec<Bytes>,
     terms: usize,
+    /// How many operands so far have named a field.
+    named: usize,
     depth: usize,
 }
 
@@ -45,6 +49,8 @@ enum OpenOperator {
     Bracket,
     And,
     Or,
+    /// A `|` after two or more alternatives that name no field.
+    OrOfTexts,
     Not,
     Optional,
     Field,
@@ -78,6 +84,7 @@ pub(crate) fn parse<'a>(
         probes: Vec::new(),
         words: Vec::new(),
         terms: 0,
+        named: 0,
         depth: 0,
     };
     let filter = match parser.lexer.peek() {
@@ -164,21 +171,28 @@ impl<'a> Parser<'a> {
     /// rules of the dialects.
     fn continues(&self, open: OpenOperator, next: &Token<'_>) -> bool {
         let is_or = *next == Token::Mark(b'|');
-        let is_word = matches!(next, Token::Word(_) | Token::Starred(..));
+        let names_field = match next {
+            Token::Word(word) => word.eq_ignore_ascii_case(b"ismissing"),
+            _ => matches!(next, Token::Field(_)),
+        };
         // From dialect 2 on, only these tokens extend the operand of `-`, `~` or `@f:`.
         let is_clinging = matches!(
             next,
-            Token::Number(_) | Token::Starred(..) | Token::Parameter(_)
+            Token::Number(_)
+                | Token::Starred(..)
+                | Token::Parameter(_)
+                | Token::Wildcard(_)
+                | Token::Mark(b'%')
         );
         match (open, self.options.dialect) {
             _ if matches!(next, Token::End | Token::Arrow | Token::Mark(b')')) => false,
-            (OpenOperator::Bracket, _) | (OpenOperator::Optional, 1) => true,
+            (OpenOperator::Bracket, _) => true,
+            (OpenOperator::Optional, 1) => *next != Token::Mark(b'~'),
             (OpenOperator::Not, 1) => !matches!(next, Token::Mark(b'-' | b'~') | Token::Quoted(_)),
-            (OpenOperator::And | OpenOperator::Field, 1) => {
-                is_or || open == OpenOperator::Field && is_word
-            }
-            (OpenOperator::Or, 1) | (OpenOperator::And, _) => false,
+            (OpenOperator::And | OpenOperator::Field, 1) => is_or,
+            (OpenOperator::Or | OpenOperator::OrOfTexts, 1) | (OpenOperator::And, _) => false,
             (OpenOperator::Or, _) => !is_or,
+            (OpenOperator::OrOfTexts, _) => !is_or && !names_field,
             (OpenOperator::Not | OpenOperator::Optional | OpenOperator::Field, _) => is_clinging,
         }
     }
@@ -189,20 +203,25 @@ impl<'a> Parser<'a> {
         if self.depth > MAX_DEPTH {
             return fail(format_args!("a query nests at most {MAX_DEPTH} deep"));
         }
+        // After a word or in a field, its writer may mean a prefix or any word.
+        let is_whole = open == OpenOperator::Bracket && Texts::ptr_eq(texts, &self.texts);
+        if !is_whole && self.lexer.peek() == Token::Mark(b'*') {
+            return fail("Syntax error: a `*` without a word stands only for all documents");
+        }
+        let (named_before, mut is_union) = (self.named, false);
         let mut left = self.operand(texts)?;
         if open != OpenOperator::Field || self.options.dialect == 1 {
             left = self.with_attributes(left)?;
         }
         while self.continues(open, &self.lexer.peek()) {
             let is_or = self.lexer.takes(&Token::Mark(b'|'));
-            let right = self.expression(
-                if is_or {
-                    OpenOperator::Or
-                } else {
-                    OpenOperator::And
-                },
-                texts,
-            )?;
+            let operator = match is_or {
+                true if is_union && self.named == named_before => OpenOperator::OrOfTexts,
+                true => OpenOperator::Or,
+                false => OpenOperator::And,
+            };
+            let right = self.expression(operator, texts)?;
+            is_union |= is_or;
             left = joined(left, right, is_or);
         }
         self.depth -= 1;
@@ -224,14 +243,23 @@ impl<'a> Parser<'a> {
             Token::Mark(b'~') => (self.expression(OpenOperator::Optional, texts)?)
                 .map(|inner| Node::Optional(inner.into())),
             Token::Mark(b'%') => Some(self.fuzzy(texts)?),
-            Token::Field(name) => self.in_field(name, texts)?,
+            Token::Field(name) => {
+                self.named += 1;
+                self.in_field(name, texts)?
+            }
             Token::Wildcard(written) => {
                 let pattern = Pattern::wildcard(&self.caseless(self.wildcard(written)?))?;
                 Some(Node::Like(texts.clone(), pattern))
             }
-            Token::Word(word) if self.is_missing(word) => Some(self.missing()?),
+            Token::Word(word) if self.is_missing(word) => {
+                self.named += 1;
+                Some(self.missing()?)
+            }
+            Token::Word(word) if self.is_stopword(word) => None,
             Token::Word(word) | Token::Number(word) => self.words(word, texts)?,
-            Token::Parameter(name) => Some(self.word(self.caseless(self.parameter(name)?), texts)),
+            token @ Token::Parameter(_) => {
+                Some(self.word(self.caseless(&self.text_of(&token)?), texts))
+            }
             Token::Quoted(phrase) => Some(self.phrase(phrase, texts)?),
             Token::Starred(token, open) => {
                 let text = self.caseless(&self.text_of(&token)?);
@@ -278,28 +306,39 @@ impl<'a> Parser<'a> {
             && self.lexer.takes(&Token::Mark(b'('))
     }
 
-    /// Returns the unescaped text of a token, or the value of a parameter.
-    pub(super) fn text_of(&self, token: &Token<'_>) -> CommandResult<Vec<u8>> {
+    /// Returns the text of a token or the value of a parameter, with its escapes.
+    pub(super) fn written(&self, token: &Token<'a>) -> CommandResult<&'a [u8]> {
         match token {
-            Token::Word(text) | Token::Number(text) | Token::Quoted(text) => Ok(unescaped(text)),
-            Token::Parameter(name) => Ok(self.parameter(name)?.to_vec()),
+            Token::Word(text) | Token::Number(text) | Token::Quoted(text) => Ok(text),
+            Token::Parameter(name) => Ok(self.parameter(name)?),
             _ => self.syntax_error(),
         }
     }
 
-    /// Parses a word. In dialect 1, the words directly after it belong to the same operand.
+    /// Like [`Parser::written`], without the escapes.
+    fn text_of(&self, token: &Token<'a>) -> CommandResult<Vec<u8>> {
+        self.written(token).map(unescaped)
+    }
+
+    fn is_stopword(&self, written: &[u8]) -> bool {
+        (self.options.definition).is_stopword(&self.caseless(&unescaped(written)))
+    }
+
+    /// Parses a word. In dialect 1, the words after it belong to the same operand, up to a stop
+    /// word. A number belongs to it only in the first two places.
     fn words(&mut self, first: &'a [u8], texts: &Texts) -> ParseResult {
         let (mut node, mut text) = (None, first);
         loop {
-            let word = self.caseless(&unescaped(text));
-            if !self.options.definition.is_stopword(&word) {
-                // `false` joins the words with AND.
-                node = joined(node, Some(self.word(word, texts)), false);
-            }
-            match self.lexer.peek() {
-                Token::Word(next) | Token::Number(next) if self.options.dialect == 1 => text = next,
+            let is_first = node.is_none();
+            let word = self.word(self.caseless(&unescaped(text)), texts);
+            // `false` joins the words with AND.
+            node = joined(node, Some(word), false);
+            text = match self.lexer.peek() {
+                _ if self.options.dialect > 1 => return Ok(node),
+                Token::Word(next) if !self.is_stopword(next) => next,
+                Token::Number(next) if is_first => next,
                 _ => return Ok(node),
-            }
+            };
             self.lexer.next();
             self.count_term()?;
         }
@@ -324,10 +363,13 @@ impl<'a> Parser<'a> {
     }
 
     fn phrase(&mut self, phrase: &[u8], texts: &Texts) -> CommandResult<Node> {
-        let mut words = Vec::new();
-        let definition = self.options.definition;
-        for word in (definition.words(phrase)).filter(|word| !definition.is_stopword(word)) {
-            self.count_term().map(|()| words.push(word))?;
+        let (mut words, dialect) = (Vec::new(), self.options.dialect);
+        for word in phrase_words(phrase, dialect) {
+            self.count_term()?;
+            // From dialect 2 on a stop word stays, and so no document has the phrase.
+            if dialect > 1 || !self.is_stopword(word) {
+                words.push(self.caseless(&unescaped(word)));
+            }
         }
         if phrase.is_empty() {
             let has_empty = |n: &usize| self.options.definition.fields[*n].has(Flag::IndexEmpty);
@@ -359,12 +401,14 @@ impl<'a> Parser<'a> {
         }
         self.expect(&Token::Mark(b':'))?;
         self.lexer.skip_space();
+        // Dialect 1 ignores tags and ranges of a field that the index lacks, as it does stop words.
+        let is_known = (self.options.definition.field_number(&unescaped(name))).is_some();
         if self.options.dialect > 1 && matches!(self.lexer.rest(), [b'<' | b'>', ..]) {
             return unsupported("a comparison after a colon");
         } else if names.len() == 1 && self.lexer.takes(&Token::Mark(b'{')) {
-            return self.tags(name).map(Some);
+            return self.tags(name).map(|node| is_known.then_some(node));
         } else if names.len() == 1 && self.lexer.takes(&Token::Mark(b'[')) {
-            return self.range(name).map(Some);
+            return self.range(name).map(|node| is_known.then_some(node));
         }
         let mut named = Vec::new();
         for name in names {
@@ -410,7 +454,10 @@ impl<'a> Parser<'a> {
             };
             self.expect(&Token::Mark(b':'))?;
             let value = self.lexer.next();
-            attributes.insert(shown(name).to_ascii_lowercase(), self.text_of(&value)?);
+            attributes.insert(
+                shown(name).to_ascii_lowercase(),
+                self.written(&value)?.to_vec(),
+            );
             self.lexer.takes(&Token::Mark(b';'));
         }
         Ok(attributes)
