@@ -91,7 +91,10 @@ impl<'a> Path<'a> {
     /// The error names the place at which it is none.
     pub fn parse(text: &'a [u8]) -> Result<Path<'a>, Error> {
         let path = Path::parse_with(text, true)?;
-        let fails = |segment: &Segment<'_>| matches!(&segment.selector, Selector::Filter(filter) if filter.needs_unicode_class());
+        let fails = |segment: &Segment<'_>| match &segment.selector {
+            Selector::Filter(filter) => filter.needs_unicode_class(),
+            _ => false,
+        };
         if path.segments.iter().any(fails) {
             return Err(format!("a Unicode class in a regular expression {UNSUPPORTED}").into());
         }
