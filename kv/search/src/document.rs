@@ -86,7 +86,8 @@ impl<'a> LazyDocument<'a> {
                 return Ok(pair.map(|(_, value)| PathValue::Field(value)));
             }
         };
-        let Ok(path) = Path::parse(path) else {
+        // A stored index may have a path that only level 5 has accepted.
+        let Ok(path) = Path::parse(path).or_else(|_| Path::parse_at_level_5(path)) else {
             return Ok(None);
         };
         let root = (self.root).get_or_init(|| kv_json::Value::parse(text).unwrap_or_default());
@@ -203,11 +204,20 @@ impl Rank {
     }
 }
 
-/// Prints the shortest text that parses as this number.
+/// Prints an integer of 64 bits exactly, and any other number with the fewest digits that mean it.
 pub(crate) fn print(number: f64) -> String {
-    match number.abs() {
-        0.0 | 1e-5..1e19 => number.to_string(),
-        _ => format!("{number:e}").to_lowercase(),
+    if number.fract() == 0.0 && number.abs() < i64::MAX as f64 {
+        return format!("{number:.0}");
+    } else if (1e-5..1e19).contains(&number.abs()) {
+        return number.to_string();
+    }
+    let text = format!("{number:e}").to_lowercase();
+    match text
+        .split_once('e')
+        .map(|(digits, power)| (digits, power.parse::<i32>()))
+    {
+        Some((digits, Ok(power))) => format!("{digits}e{power:+03}"),
+        _ => text,
     }
 }
 

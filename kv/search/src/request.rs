@@ -131,6 +131,9 @@ impl Page {
             }
             "WITHSCORES" => self.has_scores = true,
             "LIMIT" => (self.offset, self.count) = limit(args)?,
+            "SORTBY" if self.order.is_some() => {
+                return fail("Multiple SORTBY steps are not allowed");
+            }
             "SORTBY" => {
                 let name = bare(args.value(option)?);
                 self.order = Some((name, !args.takes("ASC") && args.takes("DESC")));

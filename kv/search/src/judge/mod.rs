@@ -169,7 +169,7 @@ impl Request {
 
 impl<'a> Judge<'a> {
     /// If a field is a text field: its section, its weight, and whether it has stems.
-    fn text(&self, (number, section): (usize, Section<'a>)) -> Option<(Section<'a>, f64, bool)> {
+    fn text(&self, number: usize, section: Section<'a>) -> Option<(Section<'a>, f64, bool)> {
         let field = self.request.definition.fields.get(number)?;
         let Type::Text(weight) = field.field_type else {
             return None;
@@ -181,7 +181,7 @@ impl<'a> Judge<'a> {
     fn texts(&self, numbers: &[usize]) -> impl Iterator<Item = (Section<'a>, f64, bool)> {
         let fields = self.entry.fields();
         let named = fields.filter(|(number, _)| numbers.binary_search(number).is_ok());
-        named.filter_map(|field| self.text(field))
+        named.filter_map(|(number, section)| self.text(number, section))
     }
 
     fn matches(&self, node: &Node) -> bool {

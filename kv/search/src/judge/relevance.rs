@@ -29,7 +29,7 @@ impl<'a> Judge<'a> {
     }
 
     fn all_texts(&self) -> impl Iterator<Item = (Section<'a>, f64, bool)> {
-        self.entry.fields().filter_map(|field| self.text(field))
+        (self.entry.fields()).filter_map(|(number, section)| self.text(number, section))
     }
 
     /// The sum of the scores of the terms in a node that matches the document.

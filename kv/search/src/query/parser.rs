@@ -40,6 +40,8 @@ pub(super) struct Parser<'a> {
     terms: usize,
     /// How many operands so far have named a field.
     named: usize,
+    /// The fields so far that the index lacks, and whose tags or ranges are ignored.
+    ignored: Vec<&'a [u8]>,
     depth: usize,
 }
 
@@ -85,6 +87,7 @@ pub(crate) fn parse<'a>(
         words: Vec::new(),
         terms: 0,
         named: 0,
+        ignored: Vec::new(),
         depth: 0,
     };
     let filter = match parser.lexer.peek() {
@@ -208,7 +211,7 @@ impl<'a> Parser<'a> {
         if !is_whole && self.lexer.peek() == Token::Mark(b'*') {
             return fail("Syntax error: a `*` without a word stands only for all documents");
         }
-        let (named_before, mut is_union) = (self.named, false);
+        let (named_before, ignored_before, mut is_union) = (self.named, self.ignored.len(), false);
         let mut left = self.operand(texts)?;
         if open != OpenOperator::Field || self.options.dialect == 1 {
             left = self.with_attributes(left)?;
@@ -221,6 +224,10 @@ impl<'a> Parser<'a> {
                 false => OpenOperator::And,
             };
             let right = self.expression(operator, texts)?;
+            // Redis finds more than was asked for here, such as the documents of all tenants.
+            if let Some(name) = self.ignored.get(ignored_before).filter(|_| !is_or) {
+                return fail(format_args!("Unknown field `{}`", shown(name)));
+            }
             is_union |= is_or;
             left = joined(left, right, is_or);
         }
@@ -387,7 +394,7 @@ impl<'a> Parser<'a> {
 
     /// Parses what follows `@name`. `outer` are the text fields that the enclosing expression
     /// allows.
-    fn in_field(&mut self, name: &[u8], outer: &Texts) -> ParseResult {
+    fn in_field(&mut self, name: &'a [u8], outer: &Texts) -> ParseResult {
         let mut names = vec![name];
         if let Some(comparison) = self.comparison(name)? {
             return Ok(Some(comparison));
@@ -403,6 +410,9 @@ impl<'a> Parser<'a> {
         self.lexer.skip_space();
         // Dialect 1 ignores tags and ranges of a field that the index lacks, as it does stop words.
         let is_known = (self.options.definition.field_number(&unescaped(name))).is_some();
+        if !is_known && matches!(self.lexer.rest(), [b'{' | b'[', ..]) {
+            self.ignored.push(name);
+        }
         if self.options.dialect > 1 && matches!(self.lexer.rest(), [b'<' | b'>', ..]) {
             return unsupported("a comparison after a colon");
         } else if names.len() == 1 && self.lexer.takes(&Token::Mark(b'{')) {

@@ -61,7 +61,13 @@ fn words_phrases_and_tags_are_read_as_in_redis() {
         ("@t:{x·$y}", 2, "a"),
         (r#"@t:{"x"·'y'}"#, 2, "a"),
         ("@t:{'x·y'|'z'}", 1, "a c d"),
-        ("fox·@none:{z}·@none:[1·2]·@none:[1·2·3·km]", 1, "a b"),
+        (
+            "(fox)|(@none:{z})|(@none:[1·2])|(@none:[1·2·3·km])",
+            1,
+            "a b",
+        ),
+        ("fox·@none:{z}", 1, "ERR Unknown field `none`"),
+        ("(@none:[1·2])·fox", 1, "ERR Unknown field `none`"),
         ("-@none:{z}", 1, ""),
         ("fox·@none:red", 1, ""),
     ] {
@@ -91,4 +97,27 @@ fn forms_that_could_be_misread_are_refused() {
             "{line}: {error}"
         );
     }
+}
+
+#[test]
+fn an_index_of_level_5_keeps_a_path_that_is_refused_today() {
+    let mut definition = Definition::parse(&args("ON JSON SCHEMA $.t AS t TAG")).expect("valid");
+    definition.fields[0].path = r"$['a\nb']".into();
+    let entry = definition.entry(&Document::Json(r#"{"a\\nb":"x"}"#.into()));
+    assert_eq!(Entry(&entry.expect("sound")).terms(), 1);
+}
+
+#[test]
+fn numbers_are_printed_as_in_redis() {
+    let printed = [637387878524969984.0, 3e26, 1.5e-7, -0.0, f64::NAN].map(document::print);
+    assert_eq!(
+        printed,
+        ["637387878524969984", "3e+26", "1.5e-07", "-0", "nan"]
+    );
+}
+
+#[test]
+fn a_search_has_one_order() {
+    let reply = search(Command::Search, "* SORTBY n SORTBY t");
+    assert_eq!(reply, "ERR Multiple SORTBY steps are not allowed");
 }
