@@ -280,16 +280,24 @@ impl Pipeline {
     }
 
     /// Executes the first phase on the matches of one leader, and returns its partial result.
-    pub(crate) fn begin<'a>(&self, hits: impl Iterator<Item = &'a Hit>) -> CommandResult<Vec<Hit>> {
+    /// `check` gets the bytes of that result before it is made.
+    pub(crate) fn begin<'a>(
+        &self,
+        hits: impl Iterator<Item = &'a Hit>,
+        check: impl Fn(usize) -> CommandResult<()>,
+    ) -> CommandResult<Vec<Hit>> {
         let ((leading, rest), mut room) = (self.split(), MAX_APPLIED);
-        let mut hits = hits.filter_map(|hit| {
+        let hits = hits.filter_map(|hit| {
             let row = per_row(leading, Cow::Borrowed(&hit.row), &mut room).transpose()?;
             Some(row.map(|row| (hit, row)))
         });
         let mut kept: Vec<(&Hit, Cow<'_, Row>)> = match rest.first() {
             Some(Step::Group(grouping)) => {
                 let mut groups = Groups::new(grouping);
-                hits.try_for_each(|hit| groups.add_row(&hit?.1))?;
+                for hit in hits {
+                    groups.add_row(&hit?.1)?;
+                    check(groups.size())?;
+                }
                 let hit = |row| Hit {
                     row,
                     ..Hit::default()
@@ -303,6 +311,7 @@ impl Pipeline {
             kept.sort_by_cached_key(|(_, row)| arrange.rank(row));
             kept.truncate(arrange.offset + arrange.count);
         }
+        check(kept.iter().map(|(hit, _)| hit.size()).sum())?;
         let each = kept.into_iter().map(|(hit, row)| Hit {
             key: hit.key.clone(),
             row: row.into_owned(),

@@ -31,6 +31,8 @@ pub enum CursorAction {
     Read(usize),
     /// `DEL`.
     Delete,
+    /// The server that has forwarded a read has got the batch with this [`CursorBatch::left`].
+    Confirm(usize),
 }
 
 /// The rows of a finished search that are still to be read.
@@ -46,8 +48,8 @@ pub struct Cursor {
 pub struct CursorBatch {
     pub(crate) total: u64,
     pub(crate) rows: Vec<Row>,
-    /// Whether the cursor has further rows.
-    pub has_more: bool,
+    /// The number of the cursor's further rows.
+    pub left: usize,
 }
 
 impl CursorOptions {
@@ -118,8 +120,13 @@ impl Cursor {
         CursorBatch {
             total: self.total,
             rows,
-            has_more: !self.rows.is_empty(),
+            left: self.left(),
         }
+    }
+
+    /// The number of the rows that are still to be read.
+    pub fn left(&self) -> usize {
+        self.rows.len()
     }
 
     /// The approximate bytes of the cursor in memory.

@@ -7,6 +7,7 @@ use crate::arguments::Arguments;
 use crate::columns::bare;
 use crate::document::{Row, Value};
 use crate::expression::Property;
+use crate::messages::Hit;
 use crate::{CommandResult, fail, unsupported};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,6 +126,12 @@ impl<'a> Groups<'a> {
             sum.count += more.count;
             sum.values.extend(more.values);
         }
+    }
+
+    /// The approximate bytes of the groups as partial results, which share the rows' texts.
+    pub(crate) fn size(&self) -> usize {
+        let cells = self.grouping.by.len() + 2 * self.grouping.reducers.len();
+        self.groups.len() * (size_of::<Hit>() + cells * size_of::<(Bytes, Value)>())
     }
 
     /// A row of unnamed values for each group: first those that identify it, and then for each

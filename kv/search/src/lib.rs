@@ -86,7 +86,7 @@ pub use matches::Matches;
 pub use messages::Command;
 pub use plan::Plan;
 pub use request::Request;
-pub use scatter_gather::ScatterGather;
+pub use scatter_gather::{HELD_PASSES, ScatterGather};
 
 use kv_redis::Reply;
 
@@ -122,6 +122,22 @@ pub type CommandResult<T> = Result<T, Reply>;
 
 fn fail<T>(text: impl std::fmt::Display) -> CommandResult<T> {
     Err(Reply::error(text))
+}
+
+/// Checks the `bytes` that a search needs against the `limit` for one search.
+///
+/// # Errors
+/// Returns the reply that names both.
+pub fn check_size(bytes: usize, limit: usize) -> CommandResult<()> {
+    if bytes <= limit {
+        return Ok(());
+    }
+    fail(format_args!(
+        "this search needs more than {} {TOO_LARGE_UNIT}, and one may have {} {TOO_LARGE_UNIT}: \
+         narrow it, ask for less, or raise --memory",
+        bytes >> 20,
+        limit >> 20
+    ))
 }
 
 /// Returns the error for a feature that Redis has and Holdfast does not.

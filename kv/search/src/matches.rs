@@ -8,11 +8,11 @@
 //! The *page* is the part of the sorted results that `LIMIT` selects. A *deadline* is the time at
 //! which a key expires.
 
-use crate::CommandResult;
 use crate::cache::counted::Counted;
 use crate::document::{Rank, Value};
 use crate::messages::{Hit, Summary};
 use crate::request::{Output, Request};
+use crate::{CommandResult, check_size};
 use bytes::Bytes;
 use kv_redis::{Deadline, Now};
 use kv_thresholds::Threshold;
@@ -222,11 +222,12 @@ impl Matches {
     /// Returns what the group reports to the coordinator.
     ///
     /// # Errors
-    /// Fails if an expression of the pipeline does, on some match.
-    pub fn summary(&self) -> CommandResult<Summary> {
+    /// Fails if an expression of the pipeline does, on some match, or if the summary and the matches
+    /// together have more than `limit` bytes.
+    pub fn summary(&self, limit: usize) -> CommandResult<Summary> {
         let hits = match self.request.cursor() {
             Some(_) => Vec::new(),
-            None => self.hits()?,
+            None => self.hits(limit)?,
         };
         let total = (self.counted.len() + self.key_hashes.len()) as u64;
         Ok(Summary { total, hits })
@@ -236,11 +237,14 @@ impl Matches {
     ///
     /// # Errors
     /// Like [`Matches::summary`].
-    pub fn hits(&self) -> CommandResult<Vec<Hit>> {
+    pub fn hits(&self, limit: usize) -> CommandResult<Vec<Hit>> {
         let best = self.best.values().take(self.request.hits_per_group());
+        let check = |bytes| check_size(self.size() + bytes, limit);
         match &self.request.output {
-            Output::Rows(pipeline) if self.request.query.nearest.is_none() => pipeline.begin(best),
-            _ => Ok(best.cloned().collect()),
+            Output::Rows(pipeline) if self.request.query.nearest.is_none() => {
+                pipeline.begin(best, check)
+            }
+            _ => check(self.bytes).map(|()| best.cloned().collect()),
         }
     }
 

@@ -74,7 +74,7 @@ impl ScatterGather {
         // The nearest neighbours are known only after the merge, so the leaders could not begin the
         // pipeline on them.
         let hits = match self.request.query.nearest {
-            Some(_) => pipeline.begin(self.hits.iter())?,
+            Some(_) => pipeline.begin(self.hits.iter(), |_| Ok(()))?,
             None => self.hits,
         };
         // After a `GROUPBY`, the total becomes the number of rows that it has made.
@@ -86,7 +86,7 @@ impl ScatterGather {
 impl CursorBatch {
     /// The reply to a read of the cursor with this id.
     pub fn reply(self, id: u64, protocol: Protocol) -> Reply {
-        let next = Reply::Integer(if self.has_more { id as i64 } else { 0 });
+        let next = Reply::Integer(if self.left > 0 { id as i64 } else { 0 });
         Reply::Array(vec![of_rows(self.total, self.rows, protocol), next])
     }
 }

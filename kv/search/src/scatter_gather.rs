@@ -14,13 +14,14 @@ use crate::document::Row;
 use crate::messages::{Command, Counts, Hit, PassResult, ResultVersion, Rows, SearchPass, Summary};
 use crate::request::{Output, Request};
 use bytes::Bytes;
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// After this many passes that writes have disturbed, the leaders begin to delay new writers.
 const FREE_PASSES: u32 = 3;
 /// Writers are delayed for this many disturbed passes. Then the cycle begins again.
-const HELD_PASSES: u32 = 5;
+pub const HELD_PASSES: u32 = 5;
 /// The approximate limit on the bytes of the keys whose documents one pass asks for.
 const LOAD_BYTES: usize = 1 << 20;
 
@@ -119,8 +120,16 @@ impl ScatterGather {
             self.disturbed_passes % (FREE_PASSES + HELD_PASSES) >= FREE_PASSES;
         if !is_whole {
             return false;
+        } else if let Output::Rows(_) = self.request.output {
+            // A pipeline has all its values already. Those of a cursor are fetched next.
+            if is_snapshot && self.cursor().is_none() {
+                self.merge_last();
+            }
+            return is_snapshot;
         }
-        self.merge();
+        let reported = self.summaries.iter().flat_map(|(_, summary)| &summary.hits);
+        let (total, page) = self.merged(reported.collect());
+        (self.total, self.hits) = (total, page.into_iter().cloned().collect());
         // Keep only the documents that are on the page and have the version of their hit. The next
         // pass asks for the rest of the page.
         let (mut missing, mut bytes) = (Vec::new(), 0);
@@ -159,32 +168,34 @@ impl ScatterGather {
             summary.hits.append(&mut part.hits);
         }
         if is_over {
-            self.merge();
-            self.summaries.clear();
+            self.merge_last();
         }
         Some(is_over)
     }
 
-    /// Merges the summaries of all groups into the total and the requested page.
-    fn merge(&mut self) {
-        let (request, summaries) = (
-            &self.request,
-            self.summaries.iter().map(|(_, summary)| summary),
-        );
-        let mut hits = Vec::from_iter(summaries.clone().flat_map(|summary| &summary.hits));
-        hits.sort_by_cached_key(|hit| (request.rank(hit), &hit.key));
-        self.total = summaries.map(|summary| summary.total).sum();
+    /// Merges the summaries of a search that needs them no more, without copying their hits.
+    fn merge_last(&mut self) {
+        let each = self.summaries.iter_mut();
+        let reported = Vec::from_iter(each.flat_map(|(_, of)| std::mem::take(&mut of.hits)));
+        (self.total, self.hits) = self.merged(reported);
+    }
+
+    /// Returns the total of all summaries, and the requested page of the hits that they had.
+    fn merged<H: Borrow<Hit>>(&self, mut hits: Vec<H>) -> (u64, Vec<H>) {
+        let request = &self.request;
+        hits.sort_by_cached_key(|hit| (request.rank(hit.borrow()), hit.borrow().key.clone()));
+        let mut total = self.summaries.iter().map(|(_, of)| of.total).sum();
         if let Some(count) = request.query.nearest {
             hits.truncate(count);
-            hits.sort_by_cached_key(|hit| request.rank_on_page(hit));
-            self.total = hits.len() as u64;
+            hits.sort_by_cached_key(|hit| request.rank_on_page(hit.borrow()));
+            total = hits.len() as u64;
         }
-        let (offset, count) = match &request.output {
-            Output::Page(page) => (page.offset, page.count),
-            // A pipeline gets all rows, and applies its own `LIMIT` later.
-            Output::Rows(_) => (0, usize::MAX),
-        };
-        self.hits = hits.into_iter().skip(offset).take(count).cloned().collect();
+        // A pipeline gets all rows, and applies its own `LIMIT` later.
+        if let Output::Page(page) = &request.output {
+            hits.truncate(page.offset + page.count);
+            hits.drain(..page.offset.min(hits.len()));
+        }
+        (total, hits)
     }
 
     /// The approximate bytes of the hits and documents in memory.

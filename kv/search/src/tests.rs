@@ -120,7 +120,7 @@ fn search_in(
                 written,
                 expired: 0,
             },
-            Some(matches.summary()?),
+            Some(matches.summary(usize::MAX)?),
         );
         Ok(PassResult {
             version,

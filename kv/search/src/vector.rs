@@ -148,12 +148,18 @@ impl Space {
         }
     }
 
+    fn wrong_size(&self, bytes: usize) -> String {
+        let (count, width) = (self.dimensions, self.element.bytes());
+        let (needs, bits) = (count.saturating_mul(width), 8 * width);
+        format!("a vector has {bytes} bytes, and needs {needs}: {count} numbers of {bits} bits")
+    }
+
     /// Checks the size of an encoded vector, and returns it in the form in which it is compared.
     pub(crate) fn prepare(&self, vector: &[u8]) -> Result<Vec<u8>, String> {
         let (has, width) = (vector.len(), self.element.bytes());
         let needs = self.dimensions.saturating_mul(width);
         if has != needs {
-            return Err(format!("a vector has {has} bytes, and needs {needs}"));
+            return Err(self.wrong_size(has));
         } else if self.metric != Metric::Cosine && width > 2 {
             return Ok(vector.to_vec());
         }
@@ -164,9 +170,7 @@ impl Space {
     /// Like [`Space::prepare`] for the numbers of a JSON array. They are not rounded to 16 bits.
     pub(crate) fn prepare_numbers(&self, mut numbers: Vec<f64>) -> Result<Vec<u8>, String> {
         if numbers.len() != self.dimensions {
-            let (width, has) = (self.element.bytes(), numbers.len());
-            let [has, needs] = [has, self.dimensions].map(|count| count.saturating_mul(width));
-            return Err(format!("a vector has {has} bytes, and needs {needs}"));
+            return Err(self.wrong_size(numbers.len() * self.element.bytes()));
         } else if self.element != Element::Float64 {
             numbers.iter_mut().for_each(|n| *n = (*n as f32).into());
         }

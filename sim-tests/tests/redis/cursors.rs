@@ -99,6 +99,27 @@ async fn a_cursor_whose_server_is_gone_ends_with_an_error() {
     .await;
 }
 
+/// The server executes the read when it goes on, and its rows reach nobody.
+#[simulated::test]
+async fn a_cursor_that_has_lost_rows_on_their_way_is_over() {
+    on(2, |cluster| async move {
+        let stays = super::search::keeper(&cluster).await;
+        let (mut near, mut far) = (proxy(3 - stays).await, proxy(stays).await);
+        ask(&mut near, CREATE).await;
+        fill(&mut near, 200).await;
+        let read = format!("ft.cursor read i {}", batch(ask(&mut near, OPEN).await).1);
+        assert_eq!(batch(ask(&mut far, &read).await).0[0], 40);
+        cluster.nodes.pause(cluster.key(3 - stays, 1));
+        let reply = try_to(&mut far, &read).await;
+        assert!(is_error(&reply, "its server does not answer"), "{reply:?}");
+        cluster.nodes.resume(cluster.key(3 - stays, 1));
+        sleep(Duration::from_secs(2)).await;
+        let reply = try_to(&mut far, &read).await;
+        assert!(is_error(&reply, "Cursor not found"), "{reply:?}");
+    })
+    .await;
+}
+
 /// The account has 1 MiB, so the cursors have a quarter of that.
 #[simulated::test]
 async fn cursors_beyond_the_quota_are_refused_until_one_ends() {

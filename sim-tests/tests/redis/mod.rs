@@ -4,6 +4,7 @@ mod acl;
 mod archive;
 mod blocking;
 mod bursts;
+mod busy_searches;
 mod cancelled_returns;
 mod cold;
 mod collections;

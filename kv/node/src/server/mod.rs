@@ -388,7 +388,7 @@ impl Member {
         let backups = BackupService::new(replica, shared, self.disk.clone());
         let capacity = kv_wire::capacity::Capacity::of(self.limits.large_memory);
         // An eighth of `--memory`, of which the account has a quarter.
-        let index_caches = usage.account().limit() / 2;
+        let account = usage.account().limit();
         let ctrlers = Client::with_finder(&finder, Arc::new(Hello::server));
         let own_group = self.shared.clone();
         KvService {
@@ -396,7 +396,7 @@ impl Member {
             replica: self.replica.clone(),
             shared: self.shared.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.shared.clone())),
-            searcher: Arc::new(service::search::Searcher::new(capacity.read, index_caches)),
+            searcher: Arc::new(service::search::Searcher::new(capacity.read, account)),
             arrivals: Arc::default(),
             families: Arc::default(),
             headroom: Arc::default(),

@@ -143,7 +143,10 @@ fn joined(left: Option<Node>, right: Option<Node>, is_or: bool) -> Option<Node> 
 impl<'a> Parser<'a> {
     pub(super) fn syntax_error<T>(&self) -> CommandResult<T> {
         let (at, near) = (self.lexer.at, self.lexer.rest().trim_ascii());
-        let near = shown(&near[..near.len().min(32)]);
+        let near = match near {
+            [] => "the end of the query".to_owned(),
+            _ => shown(&near[..near.len().min(32)]),
+        };
         fail(format_args!("Syntax error at offset {at} near {near}"))
     }
 

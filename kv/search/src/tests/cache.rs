@@ -165,7 +165,7 @@ fn scan(entries: &Entries, request: &Arc<Request>, counts: &Counts) -> Matches {
 
 /// Shows the bits of all numbers, and lets NaN equal itself.
 fn result(matches: &Matches) -> String {
-    format!("{:?}", matches.summary())
+    format!("{:?}", matches.summary(usize::MAX))
 }
 
 /// Writes, deletes or spoils some documents, and returns their keys.
@@ -235,7 +235,9 @@ fn a_selection_gives_the_result_of_a_scan_through_writes_and_expiry() {
             judge(&mut matches, &entries, &candidates, &counts);
             let mut whole = scan(&entries, &request, &counts);
             assert_eq!(result(&matches), result(&whole), "{seed}: {line}");
-            spared += usize::from(matches.summary().expect("fine").total > candidates.len() as u64);
+            spared += usize::from(
+                matches.summary(usize::MAX).expect("fine").total > candidates.len() as u64,
+            );
 
             let later = change(rng, &definition, &mut entries, 3);
             let (before, now) = (

@@ -74,7 +74,7 @@ impl Model {
         let (matches, version, _) = part.get_or_insert_with(|| self.scan(documents, group));
         PassResult {
             version: *version,
-            summary: matches.summary().ok(),
+            summary: matches.summary(usize::MAX).ok(),
             is_settled: true,
             loaded: Vec::new(),
         }

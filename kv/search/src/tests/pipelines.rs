@@ -182,3 +182,30 @@ fn different_arrays_are_different_groups() {
     let reply = search_in(ORDERS, &PLACED, Command::Aggregate, line);
     assert_eq!(reply, r#"(2 (tags ["x","y"] k 1) (tags ["x","z"] k 2))"#);
 }
+
+#[test]
+fn what_a_leader_makes_of_its_matches_counts_towards_the_limit_of_a_search() {
+    let definition = index("SCHEMA n NUMERIC");
+    let fits = |command, line| {
+        let request = Request::parse(definition.clone(), command, &args(line)).expect("valid");
+        let mut matches = Matches::new(request.into(), Now::default(), 1);
+        for number in 0..100 {
+            let key = Bytes::from(number.to_string());
+            let document = Document::Hash(vec![("n".into(), key.clone())]);
+            let (entry, counts) = (
+                definition.entry(&document).expect("sound"),
+                Counts::default(),
+            );
+            let verdict = (matches.request).judge(&key, 1, Entry(&entry), Some(&document), &counts);
+            let Ok(Verdict::Hit(hit)) = verdict else {
+                panic!("all match");
+            };
+            matches.put(&key, Some((hit, None)));
+        }
+        matches.summary(matches.size() + 1000).is_ok()
+    };
+    assert!(fits(Command::Aggregate, "* GROUPBY 0 REDUCE SUM 1 @n"));
+    assert!(!fits(Command::Aggregate, "* GROUPBY 1 @n"));
+    assert!(!fits(Command::Aggregate, "* LOAD 1 @n"));
+    assert!(!fits(Command::Search, "* LIMIT 90 10"));
+}

@@ -21,6 +21,7 @@ mod census;
 mod chance;
 mod closing;
 mod consumers;
+mod cursors;
 mod dialogues;
 mod evictions;
 mod fields;

@@ -3,6 +3,7 @@
 //! every way, and each search must find what it has written.
 
 use super::chance::{one_in, pick};
+use super::cursors::Cursor;
 use super::scene::Scene;
 use super::words::{strings, words};
 use crate::history::End;
@@ -198,7 +199,8 @@ async fn write_notes(scene: &Scene) -> Option<()> {
                 true => pick(&FIRST).to_owned(),
                 false => format!("FT.SEARCH|#i|{}|NOCONTENT", pick(&OF_A_KIND)),
             };
-            line = line.replace("#i", &format!("{}{round}", NOTES[index].0));
+            let name = format!("{}{round}", NOTES[index].0);
+            line = line.replace("#i", &name);
             for ((name, _), value) in FIELDS.iter().zip(KINDS[kind]) {
                 line = line.replace(&format!("#{name}"), value);
             }
@@ -209,6 +211,9 @@ async fn write_notes(scene: &Scene) -> Option<()> {
             };
             assert!(right, "I62: {line} finds {found:?} among {notes:?}");
             world::mark!("campaign: a search finds what the scribe has written");
+            if one_in(4) {
+                read_cursor(scene, &mut notes, index, &name).await?;
+            }
             pause(scene).await;
         }
         for (kind, _) in NOTES {
@@ -217,6 +222,27 @@ async fn write_notes(scene: &Scene) -> Option<()> {
         }
     }
     None
+}
+
+/// Changes notes between the reads of a cursor, which has to return those of its beginning.
+async fn read_cursor(scene: &Scene, notes: &mut Notes, index: usize, name: &str) -> Option<()> {
+    let own = notes.iter().filter(|(_, (of, _))| *of == index);
+    let (due, mut cursor) = (
+        Vec::from_iter(own.map(|(key, _)| key.clone())),
+        Cursor::new(name),
+    );
+    while let Some(has_more) = cursor.read(scene).await {
+        let found = &cursor.keys;
+        let so_far = if has_more { found.len() } else { usize::MAX };
+        let is_right = found.iter().eq(due.iter().take(so_far));
+        assert!(is_right, "I62: a cursor returns {found:?} of {due:?}");
+        if !has_more {
+            break;
+        }
+        world::mark!("campaign: a cursor is continued");
+        change(scene, notes).await?;
+    }
+    Some(())
 }
 
 fn is_right(found: &Reply, notes: &Notes, asked: (usize, usize)) -> bool {

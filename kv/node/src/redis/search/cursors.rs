@@ -17,7 +17,7 @@ impl Call {
         let place = (service.group, service.replica.identity().node);
         let (index, account) = (Definition::id(&index.encoded), self.context.account());
         let open = || (service.searcher.cursors).open(place, index, cursor, account);
-        let id = batch.has_more.then(open).transpose()?;
+        let id = (batch.left > 0).then(open).transpose()?;
         Ok(batch.reply(id.unwrap_or(0), self.protocol))
     }
 
@@ -30,7 +30,7 @@ impl Call {
             .service()
             .searcher
             .cursors
-            .act(index, id, action)
+            .act(index, id, action, false)
         {
             None => {
                 self.context
@@ -42,9 +42,10 @@ impl Call {
         match (action, batch) {
             (CursorAction::Delete, Some(_)) => Ok(Reply::ok()),
             (CursorAction::Delete, None) => exactly("Cursor does not exist"),
-            (CursorAction::Read(_), Some(batch)) => Ok(batch.reply(id, self.protocol)),
-            (CursorAction::Read(_), None) => exactly(format!(
-                "Cursor not found, id: {id}: it has ended or expired, or its server has stopped"
+            (_, Some(batch)) => Ok(batch.reply(id, self.protocol)),
+            (_, None) => exactly(format!(
+                "Cursor not found, id: {id}: it has ended or expired, or its server has stopped or \
+                 left the cluster"
             )),
         }
     }
@@ -57,17 +58,25 @@ impl Call {
         id: u64,
         action: CursorAction,
     ) -> CommandResult<Option<CursorBatch>> {
-        let request = encode_versioned(&peers::Request::Cursor(index, id, action));
+        let request = |action| encode_versioned(&peers::Request::Cursor(index, id, action));
+        let wait = self.context.timeout() / 2;
         let links = (self.topology).links(|group, node| Cursors::may_be_on(id, group, node));
         let mut result = Ok(None);
         for link in links.await {
-            let answer = link.call(peers::CHANNEL, request.clone(), self.context.timeout() / 2);
+            let answer = link.call(peers::CHANNEL, request(action), wait);
             match answer
                 .await
-                .map(|answer| decode_versioned(&answer).flatten())
+                .map(|answer| decode_versioned::<Option<CursorBatch>>(&answer).flatten())
             {
                 Ok(None) => {}
-                Ok(batch) => return Ok(batch),
+                Ok(Some(batch)) => {
+                    // If the confirmation is lost, the next read fails.
+                    if batch.left > 0 {
+                        let confirmation = request(CursorAction::Confirm(batch.left));
+                        let _ = link.call(peers::CHANNEL, confirmation, wait / 2).await;
+                    }
+                    return Ok(Some(batch));
+                }
                 Err(_) => {
                     result = exactly(format!(
                         "Cursor not found, id: {id}: its server does not answer, and rows may be \

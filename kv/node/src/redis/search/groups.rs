@@ -11,7 +11,6 @@
 
 use super::Index;
 use crate::redis::command_context::CommandContext;
-use crate::server::service::search::check_size;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
@@ -19,7 +18,7 @@ use kv_engine::{Cluster, Failure};
 use kv_redis::Reply;
 use kv_redis::level::SEARCH_CURSORS;
 use kv_search::messages::{Answer, Counts, IndexReply, IndexRequest, Status, Task};
-use kv_search::{Command, CommandResult, Request, ScatterGather, shown};
+use kv_search::{Command, CommandResult, Request, ScatterGather, check_size, shown};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::account::Charge;
@@ -49,6 +48,8 @@ pub(super) struct Groups<'a> {
     /// The id of the search, once that has begun. Under it, each leader keeps its matches between
     /// passes.
     search: Option<u64>,
+    /// What has kept the search from ending, for the error if it times out.
+    delay: &'static str,
 }
 
 impl Drop for Groups<'_> {
@@ -76,6 +77,7 @@ impl<'a> Groups<'a> {
             anchors: Vec::new(),
             backfill: None,
             search: None,
+            delay: "",
         }
     }
 
@@ -110,7 +112,9 @@ impl<'a> Groups<'a> {
         // `call` sends the requests. `call_everywhere` only allows it to reach any group, and gives
         // it the command's time limit. `or_refusal` turns a failure into an error reply.
         let answers = match context.engine().call_everywhere(call).await {
-            Err(Failure::Unavailable(why)) => Err(context.unavailable(&format!("{LATE}; {why}"))),
+            Err(Failure::Unavailable(why)) => {
+                Err(context.unavailable(&format!("{LATE}{}; {why}", self.delay)))
+            }
             answers => context.or_refusal(answers),
         }?;
         let (mut replies, mut is_covered) = (Vec::new(), vec![false; total as usize]);
@@ -151,7 +155,11 @@ impl<'a> Groups<'a> {
         sum.progress += f64::from(total) - sum.shards as f64;
         (sum.complete, sum.shards) = (sum.complete + u64::from(total) - sum.shards, total.into());
         self.backfill = Some(sum).filter(|sum| !sum.is_complete());
-        Ok((replies, self.anchors.len() == before))
+        let is_whole = self.anchors.len() == before;
+        if !is_whole {
+            self.delay = "; shards were moving between groups";
+        }
+        Ok((replies, is_whole))
     }
 
     /// Returns the status of the index, summed over all shards.
@@ -217,6 +225,9 @@ impl<'a> Groups<'a> {
             // matches goes on in the next pass.
             let is_whole = is_whole && results.len() == groups;
             let is_over = search.add_pass(results, is_whole);
+            if search.next_pass().holds_writers {
+                self.delay = "; writes kept changing its result";
+            }
             self.charge(&search, memory).await?;
             if !is_over {
                 continue;
@@ -248,10 +259,9 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// Charges the hits of a search to `memory`, and waits if the server is short of it. They may
-    /// take as many bytes as one transaction may read.
+    /// Charges the hits of a search to `memory`, and waits if the server is short of it.
     async fn charge(&self, search: &ScatterGather, memory: &mut Charge) -> CommandResult<()> {
-        check_size(search.size(), self.context.capacity().read)?;
+        check_size(search.size(), self.context.service().searcher.limit)?;
         self.context.hold_listing(memory, search.size()).await
     }
 }
@@ -299,6 +309,6 @@ pub(super) async fn search(
                 .map_or(String::new(), |why| format!("; {why}"))
         ))),
         (Ok(Err(error)), None) => Err(error),
-        (Err(_), None) => Err(context.unavailable(LATE)),
+        (Err(_), None) => Err(context.unavailable(&format!("{LATE}{}", groups.delay))),
     }
 }

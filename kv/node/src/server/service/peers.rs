@@ -28,7 +28,7 @@ impl KvService {
                 return encode_versioned(&SentinelState { hears, ..state });
             }
             Some(Request::Cursor(index, id, action)) => {
-                return encode_versioned(&self.searcher.cursors.act(index, id, action));
+                return encode_versioned(&self.searcher.cursors.act(index, id, action, true));
             }
             None => {}
         }

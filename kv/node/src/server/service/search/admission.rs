@@ -7,26 +7,11 @@
 
 use super::{EarlyExit, LONG_SCANS, RequestContext};
 use kv_engine::timeouts::TIMEOUT;
-use kv_redis::Reply;
-use kv_search::TOO_LARGE_UNIT;
 use std::fmt::Display;
 use world::account::{Charge, SMALL};
 use world::admission::{Permit, Refusal, Request, Work};
 use world::clock::{Instant, now, timeout};
 use world::sync::lock;
-
-/// Returns the client's error if a search needs more `bytes` than the `limit` for one search.
-pub(crate) fn check_size(bytes: usize, limit: usize) -> Result<(), Reply> {
-    if bytes <= limit {
-        return Ok(());
-    }
-    Err(Reply::error(format_args!(
-        "this search needs more than {} {TOO_LARGE_UNIT}, and one may have {} {TOO_LARGE_UNIT}: \
-         narrow it, ask for less, or raise --memory",
-        bytes >> 20,
-        limit >> 20
-    )))
-}
 
 fn refused(why: impl Display) -> EarlyExit {
     let error = format!("UNAVAILABLE the command was not carried out: {why}");

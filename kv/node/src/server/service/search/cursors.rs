@@ -24,6 +24,8 @@ struct Open {
     index: IndexId,
     cursor: Cursor,
     read: Instant,
+    /// Whether the rows of the last read were sent to another server, which has not confirmed them.
+    is_unconfirmed: bool,
     memory: Charge,
 }
 
@@ -75,24 +77,42 @@ impl Cursors {
             index,
             cursor,
             read,
+            is_unconfirmed: false,
             memory,
         };
         all.insert(id, open);
         Ok(id)
     }
 
-    /// Reads or deletes a cursor. `None`: this server has no such cursor of that index.
-    pub(crate) fn act(&self, index: IndexId, id: u64, action: CursorAction) -> Option<CursorBatch> {
+    /// Executes an action on a cursor. `None`: this server has no such cursor of that index.
+    ///
+    /// A cursor whose last rows may have been lost between two servers ends at its next read. A
+    /// client that tries again after an error would otherwise miss them.
+    pub(crate) fn act(
+        &self,
+        index: IndexId,
+        id: u64,
+        action: CursorAction,
+        is_forwarded: bool,
+    ) -> Option<CursorBatch> {
         self.drop_idle();
         let mut all = lock(&self.0);
         let open = all.get_mut(&id).filter(|open| open.index == index)?;
         let batch = match action {
+            CursorAction::Read(_) if open.is_unconfirmed => {
+                all.remove(&id);
+                return None;
+            }
             CursorAction::Read(count) => open.cursor.read(count),
             CursorAction::Delete => CursorBatch::default(),
+            CursorAction::Confirm(left) => {
+                open.is_unconfirmed &= left != open.cursor.left();
+                return Some(CursorBatch::default());
+            }
         };
-        open.read = now();
+        (open.read, open.is_unconfirmed) = (now(), is_forwarded);
         open.memory.set(open.cursor.size());
-        if !batch.has_more {
+        if batch.left == 0 {
             all.remove(&id);
         }
         Some(batch)

@@ -17,11 +17,11 @@ use kv_machine::index_query::{DocumentState, IndexQuery, Overview};
 use kv_machine::searches::Watched;
 use kv_redis::{Deadline, Reply};
 use kv_search::messages::{Counts, Hit, MAX_ANSWER, PassResult, ResultVersion, Rows, SearchPass};
-use kv_search::{CommandResult, Definition, Request, Row, TOO_LARGE_UNIT};
+use kv_search::{CommandResult, Definition, HELD_PASSES, Request, Row, TOO_LARGE_UNIT};
 use kv_thresholds::Threshold;
 use kv_wire::slot;
 use std::sync::Arc;
-use world::clock::timeout;
+use world::clock::{Instant, now, timeout};
 use world::codec::with_encoded;
 
 /// The approximate limit on the bytes of the documents that are sent with a summary before the
@@ -40,6 +40,8 @@ pub(super) struct GroupSearch {
     version: ResultVersion,
     /// Delays new writers of the index, while the coordinator asks for that.
     hold: Option<ThrottleGuard>,
+    /// When the last pass began.
+    last_pass: Instant,
     /// All rows of the present version, once the coordinator of a cursor has asked for some.
     rows: Option<Vec<Hit>>,
 }
@@ -58,6 +60,7 @@ impl GroupSearch {
                 expired: 0,
             },
             hold: None,
+            last_pass: now(),
             rows: None,
         })
     }
@@ -75,9 +78,11 @@ impl GroupSearch {
         );
         self.rows = None;
         // An existing hold is kept and not renewed, so that it still ends at its original time.
-        let hold = self.hold.take();
-        self.hold =
-            (pass.holds_writers).then(|| hold.unwrap_or_else(|| throttle.hold(definition.clone())));
+        let needed = HELD_PASSES * std::mem::replace(&mut self.last_pass, now()).elapsed();
+        let (hold, new) = (self.hold.take(), || {
+            throttle.hold(definition.clone(), needed)
+        });
+        self.hold = (pass.holds_writers).then(|| hold.unwrap_or_else(new));
         let (scan, is_settled) = loop {
             // Each attempt begins with a linearizable read. It confirms that this member still
             // leads, and that its state has all writes that were acknowledged before this pass.
@@ -102,7 +107,10 @@ impl GroupSearch {
             }
         };
         let is_known = pass.known_versions.contains(&self.version);
-        let summary = (!is_known).then(|| scan.matches.summary()).transpose()?;
+        let limit = context.service.searcher.limit;
+        let summary = (!is_known)
+            .then(|| scan.matches.summary(limit))
+            .transpose()?;
         let used = with_encoded(&summary, <[u8]>::len);
         let budget = MAX_ANSWER.checked_sub(used).ok_or_else(|| {
             Reply::error(format_args!(
@@ -140,9 +148,11 @@ impl GroupSearch {
     }
 
     /// Returns the next rows of the last pass's result, if that is one of the `fetched` versions.
+    /// The search may have `limit` bytes.
     pub(super) fn rows(
         &mut self,
         fetched: &[(ResultVersion, usize)],
+        limit: usize,
     ) -> CommandResult<Option<Rows>> {
         self.hold = None;
         let from = fetched.iter().find(|(version, _)| *version == self.version);
@@ -153,7 +163,7 @@ impl GroupSearch {
         };
         let all = match &mut self.rows {
             Some(all) => all,
-            none => none.insert(scan.matches.hits()?),
+            none => none.insert(scan.matches.hits(limit)?),
         };
         let (rest, mut bytes) = (all.get(from..).unwrap_or_default(), 0);
         let fits = |hit: &&Hit| {

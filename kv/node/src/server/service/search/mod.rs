@@ -40,7 +40,6 @@ mod rebuild;
 mod scan;
 mod write_throttle;
 
-pub(crate) use admission::check_size;
 pub(crate) use cursors::Cursors;
 
 use super::KvService;
@@ -81,6 +80,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// How many long scans, which need more than one step, may execute a step at the same time. Steps
 /// run on the task that applies the log, so this bounds how many of them a write waits for.
 const LONG_SCANS: usize = 2;
+/// The bytes that a search may have however little memory the server has.
+const MIN_LIMIT: usize = 32 << 20;
 
 /// When a search was last used, and its state, which is `None` until its first pass has created it.
 /// The mutex makes repeated or late requests of one search take turns.
@@ -90,6 +91,8 @@ type SearchSlot = (Instant, Arc<tokio::sync::Mutex<Option<GroupSearch>>>);
 pub(crate) struct Searcher {
     /// The searches under way, by their ids.
     searches: Mutex<BTreeMap<u64, SearchSlot>>,
+    /// The most bytes of a search at a leader, and also at its coordinator.
+    pub(crate) limit: usize,
     entries: Entries,
     caches: Caches,
     /// Has [`LONG_SCANS`] permits, for the threads that evaluate queries on caches.
@@ -151,13 +154,15 @@ struct RequestContext<'a> {
 }
 
 impl Searcher {
-    /// Creates the state of a server on which one search may use `memory` bytes. The cache of
-    /// entries gets an eighth of that, and the caches of indexes get `cache_bytes`.
-    pub(in crate::server) fn new(memory: usize, cache_bytes: usize) -> Searcher {
+    /// Creates the state of a server on which a command may read `readable` bytes, and whose
+    /// memory account has `account` bytes.
+    pub(in crate::server) fn new(readable: usize, account: usize) -> Searcher {
         Searcher {
             searches: Mutex::default(),
-            entries: Entries::new(memory / 8),
-            caches: Caches::new(cache_bytes),
+            // A server may be both the coordinator of a search and one of its leaders.
+            limit: readable.min(account.max(MIN_LIMIT)),
+            entries: Entries::new(readable / 8),
+            caches: Caches::new(account / 2),
             selections: Semaphore::new(LONG_SCANS).into(),
             cursors: Cursors::default(),
             write_throttle: WriteThrottle::default(),
@@ -375,7 +380,7 @@ impl RequestContext<'_> {
             .lock()
             .await
             .as_mut()
-            .map(|search| search.rows(fetched));
+            .map(|search| search.rows(fetched, self.service.searcher.limit));
         Ok(IndexReply::Rows(rows.transpose()?.flatten()))
     }
 

@@ -8,7 +8,7 @@
 //! This watch is a queue in the leader's memory, unrelated to the watches of clients and to
 //! `WATCH`.
 
-use super::admission::{ScanAdmission, charge_memory, check_size};
+use super::admission::{ScanAdmission, charge_memory};
 use super::candidates::Candidates;
 use super::entries::LIGHT;
 use super::{EarlyExit, RequestContext};
@@ -17,7 +17,7 @@ use kv_machine::index_query::{DocumentState, IndexQuery};
 use kv_machine::searches::Watch;
 use kv_redis::{Deadline, Now};
 use kv_search::messages::{Counts, Hit};
-use kv_search::{CommandResult, Entry, Matches, Request, Verdict};
+use kv_search::{CommandResult, Entry, Matches, Request, Verdict, check_size};
 use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -221,7 +221,7 @@ impl Scan {
                 MatchState::Unread(version) => _ = self.unread.insert(key, version),
             }
         }
-        check_size(self.matches.size(), context.service.capacity.read)?;
+        check_size(self.matches.size(), context.service.searcher.limit)?;
         let bytes = self.matches.size() + self.candidates.size();
         charge_memory(context, &mut self.memory, bytes).await
     }

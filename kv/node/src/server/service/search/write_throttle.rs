@@ -5,38 +5,57 @@
 //!   indexed.
 //!
 //! Both delays are bounded, and the correctness of a search depends on neither. A transaction that
-//! already holds locks is not delayed.
+//! already holds locks is not delayed, because the search waits for those locks.
 
+use ctrler_client::config::ShardId;
 use kv_machine::command::Command;
 use kv_machine::searches::Searches;
 use kv_search::Definition;
 use kv_thresholds::Threshold;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::Notify;
 use world::clock::{Duration, Instant, now, timeout};
 use world::fair_gate::FairGate;
 use world::sync::lock;
 
-/// The longest that a hold lasts, and also the longest that a write waits for all holds together.
-const HOLD: Duration = Duration::from_millis(100);
+/// The bounds on the time limit of a hold, which follows the duration of its search's passes.
+const MIN_HOLD: Duration = Duration::from_millis(100);
+const MAX_HOLD: Duration = Duration::from_secs(1);
 /// A write waits up to this long for each [`Threshold::DueKeys`] keys that are due.
 const BACKPRESSURE_STEP: Duration = Duration::from_millis(50);
 /// The longest that a write waits for the indexer, however many keys are due.
 const MAX_BACKPRESSURE: Duration = Duration::from_millis(500);
 
-/// An index whose new writers wait, and until when.
-type Hold = (Arc<Definition>, Instant);
+/// An index whose new writers wait.
+struct Hold {
+    definition: Arc<Definition>,
+    began: Instant,
+    /// The hold ends after this long. No write waits longer for it and earlier holds together.
+    limit: Duration,
+}
+
+/// The waiting writes that have to stay in order: those of a session, or all that have none.
+#[derive(Default)]
+struct Queue {
+    gate: FairGate,
+    /// Set when a transaction with locks has joined. The queue then passes all holds.
+    has_locks: AtomicBool,
+}
+
+/// The shard and the id of a session.
+type Session = (ShardId, u64);
 
 #[derive(Default)]
 struct Shared {
     holds: Mutex<Vec<Arc<Hold>>>,
     /// The number of holds and waiting writes. Every write checks it, which needs no lock.
     users: AtomicUsize,
-    /// Notified when a hold is dropped.
+    /// Notified when a hold is dropped, or a queue begins to pass holds.
     released: Notify,
-    /// Keeps the writes in their order, so a write that waits also delays those after it.
-    queue: FairGate,
+    /// A queue lasts while it has writes.
+    queues: Mutex<BTreeMap<Option<Session>, Weak<Queue>>>,
 }
 
 /// The place where a server's writes wait for searches and for the indexer.
@@ -44,7 +63,7 @@ struct Shared {
 pub(in crate::server) struct WriteThrottle(Arc<Shared>);
 
 /// Counts as a user of the throttle until it is dropped. It belongs to a hold, or with `None` to a
-/// write in the queue.
+/// write in a queue.
 pub(super) struct ThrottleGuard(Arc<Shared>, Option<Arc<Hold>>);
 
 impl Drop for ThrottleGuard {
@@ -64,10 +83,30 @@ impl WriteThrottle {
         ThrottleGuard(self.0.clone(), hold)
     }
 
-    /// Delays new writers of an index until the guard is dropped, and at most for [`HOLD`].
-    pub(super) fn hold(&self, definition: Arc<Definition>) -> ThrottleGuard {
+    /// Delays new writers of an index until the guard is dropped, and at most for about `needed`.
+    pub(super) fn hold(&self, definition: Arc<Definition>, needed: Duration) -> ThrottleGuard {
         world::mark!("search: it holds writers back");
-        self.enter(Some(Arc::new((definition, now() + HOLD))))
+        self.enter(Some(Arc::new(Hold {
+            definition,
+            began: now(),
+            limit: needed.clamp(MIN_HOLD, MAX_HOLD),
+        })))
+    }
+
+    fn queue_of(&self, command: &Command) -> Arc<Queue> {
+        let session = match command {
+            Command::Write { shard, seq, .. } => Some((*shard, seq.session)),
+            Command::Step { shard, seq, .. } => seq.map(|seq| (*shard, seq.session)),
+            _ => None,
+        };
+        let mut queues = lock(&self.0.queues);
+        if let Some(queue) = queues.get(&session).and_then(Weak::upgrade) {
+            return queue;
+        }
+        let queue = Arc::default();
+        queues.retain(|_, other| other.strong_count() > 0);
+        queues.insert(session, Arc::downgrade(&queue));
+        queue
     }
 
     /// Whether a command has to go through [`WriteThrottle::pass`]. This is the cheap check that
@@ -80,8 +119,8 @@ impl WriteThrottle {
             )
     }
 
-    /// Waits until a command may be proposed, after the commands that came earlier. Its own delay
-    /// ends at the latest `max_wait` after the call. Returns how long it has waited.
+    /// Waits until a command may be proposed, after the earlier commands of its session. Its own
+    /// delay ends at the latest `max_wait` after the call. Returns how long it has waited.
     pub(in crate::server) async fn pass(
         &self,
         searches: &Searches,
@@ -92,6 +131,11 @@ impl WriteThrottle {
         // its own. `None` enters the throttle as a write, not as a hold.
         let (began, keys, _user) = (now(), command.first_keys(), self.enter(None));
         let left = |wait: Duration| (began + wait.min(max_wait)).saturating_duration_since(now());
+        let queue = self.queue_of(command);
+        if keys.is_empty() && matches!(command, Command::Step { seq: Some(_), .. }) {
+            queue.has_locks.store(true, SeqCst);
+            self.0.released.notify_waiters();
+        }
         let waiting = async {
             let is_indexed = || keys.iter().any(|key| searches.covers(key));
             // Backpressure: the further the indexer lags, the longer the write may wait. Both loops
@@ -111,26 +155,26 @@ impl WriteThrottle {
                 world::mark!("index: a write waits for the indexer");
             }
             while let released = self.0.released.notified()
-                && let Some(end) = self.held_until(&keys)
-                && let wait = left(HOLD).min(end.saturating_duration_since(now()))
+                && !queue.has_locks.load(SeqCst)
+                && let Some(end) = self.held_until(&keys, began)
+                && let wait = left(end.saturating_duration_since(began))
                 && !wait.is_zero()
             {
                 world::mark!("search: a write waits for it");
                 let _ = timeout(wait, released).await;
             }
         };
-        self.0.queue.pass(waiting).await;
+        queue.gate.pass(waiting).await;
         began.elapsed()
     }
 
-    /// When the last hold that covers any of these keys ends, or `None` if there is no such hold.
-    fn held_until(&self, keys: &[&bytes::Bytes]) -> Option<Instant> {
+    /// Until when a write of these keys is held, or `None` if no hold covers any of them.
+    fn held_until(&self, keys: &[&bytes::Bytes], arrived: Instant) -> Option<Instant> {
         let holds = lock(&self.0.holds);
-        let covers = |definition: &Definition| keys.iter().any(|key| definition.covers(key));
-        holds
-            .iter()
-            .filter(|hold| covers(&hold.0))
-            .map(|hold| hold.1)
+        let covers = |hold: &&Arc<Hold>| keys.iter().any(|key| hold.definition.covers(key));
+        let covering = holds.iter().filter(covers);
+        covering
+            .map(|hold| hold.began.min(arrived) + hold.limit)
             .max()
     }
 }
