@@ -79,11 +79,7 @@ impl<'a> Judge<'a> {
     /// The root of the sum of the squared distances within successive pairs of the query's
     /// operands. Without any distance, it is the number of the operands after the first.
     fn slop(&self) -> usize {
-        let query = &self.request.query;
-        let operands = match query.nearest {
-            Some(_) => return 1,
-            None => self.operands(&query.filter),
-        };
+        let operands = self.operands(&self.request.query.filter);
         let placed = Vec::from_iter(operands.iter().filter(|positions| !positions.is_empty()));
         let squares = (placed.windows(2)).map(|pair| least_distance(pair[0], pair[1]).pow(2));
         match squares.sum() {

@@ -10,7 +10,7 @@ use crate::sim::trace::now_us;
 use bytes::Bytes;
 use kv_redis::Reply;
 
-/// A cursor over the keys of all documents of an index, in their order.
+/// A cursor over the sorted keys of the documents that have a positive number in the field `n`.
 pub(super) struct Cursor<'a> {
     index: &'a str,
     /// `None` before the first read, and 0 after the last.
@@ -38,7 +38,8 @@ impl Cursor<'_> {
         let (index, count) = (self.index, pick(&[1, 2]));
         let command = match self.id {
             None => format!(
-                "FT.AGGREGATE {index} * LOAD 1 @__key SORTBY 1 @__key MAX 99 WITHCURSOR COUNT 1"
+                "FT.AGGREGATE {index} @n>0 DIALECT 2 LOAD 1 @__key SORTBY 1 @__key MAX 99 \
+                 WITHCURSOR COUNT 1"
             ),
             Some(id) => format!("FT.CURSOR READ {index} {id} COUNT {count}"),
         };
