@@ -222,8 +222,8 @@ impl Matches {
     /// Returns what the group reports to the coordinator.
     ///
     /// # Errors
-    /// Fails if an expression of the pipeline does, on some match, or if the summary and the matches
-    /// together have more than `limit` bytes.
+    /// Fails if an expression of the pipeline does, on some match, or if the summary and the
+    /// matches together have more than `limit` bytes.
     pub fn summary(&self, limit: usize) -> CommandResult<Summary> {
         let hits = match self.request.cursor() {
             Some(_) => Vec::new(),
