@@ -171,14 +171,14 @@ fn data_files(sheet: &mut Sheet, store: &StoreMeasures) {
         .whole(&[], store.merge_backlog.get());
     sheet
         .counter(
-            "holdfast_index_cache_lookups",
+            "holdfast_block_index_cache_lookups",
             "Pages of indexes and filters that reads have needed.",
         )
         .whole(&[("result", "hit")], store.index_hits.get())
         .whole(&[("result", "miss")], store.index_misses.get());
     sheet
         .gauge(
-            "holdfast_index_cache_bytes",
+            "holdfast_block_index_cache_bytes",
             "Memory for the indexes and filters of the data files.",
         )
         .whole(&[("part", "used")], store.index_bytes.get())
