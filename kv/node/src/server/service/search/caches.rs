@@ -105,7 +105,13 @@ impl Slot {
     }
 
     /// Whether a cache should be loaded now. Warns once if a searched index has no room for one.
-    fn is_wanted(&mut self, documents: usize, room: usize, group: GroupId) -> bool {
+    fn is_wanted(
+        &mut self,
+        of: &Definition,
+        documents: usize,
+        room: usize,
+        group: GroupId,
+    ) -> bool {
         let needed = self.document_bytes * documents;
         // The margin keeps a cache near the limit from being loaded again and again.
         let is_fitting = !self.lacks_room || needed <= room - room / 4;
@@ -113,6 +119,7 @@ impl Slot {
             let (needed, room) = (needed >> 20, room >> 20);
             tracing::warn!(
                 group,
+                prefixes = ?of.prefixes,
                 "searches of an index with {documents} documents are slower than they could be: its \
                  cache needs about {needed} MiB, and {room} MiB are left for it. Raise --memory"
             );
@@ -170,7 +177,8 @@ impl Caches {
         lock(&self.slots).retain(|id, _| census.sums.contains_key(id));
         for (id, definition) in census.definitions {
             let (documents, room) = (census.sums[&id].documents as usize, self.room(id));
-            let is_wanted = |slot: &mut Slot| slot.is_wanted(documents, room, service.group);
+            let is_wanted =
+                |slot: &mut Slot| slot.is_wanted(&definition, documents, room, service.group);
             if documents < Threshold::CachedDocuments.get()
                 || !is_wanted(lock(&self.slots).entry(id).or_default())
             {
