@@ -205,9 +205,14 @@ impl Drawing {
         let is_crowded = self.options.focus == CROWDED;
         let share = self.draw.pick(&[0, 0, 15, 15, 40, 75]);
         for threshold in Threshold::ALL {
+            // The indexes of a plan are small, and have a cache only if these are lowered far.
+            let is_of_cache = matches!(
+                threshold,
+                Threshold::CachedDocuments | Threshold::SegmentDocuments
+            );
             // Only crowded plans have so little data that they may move and read it in tiny steps.
             let (least, usual) = (threshold.least(), threshold.usual());
-            let least = if is_crowded {
+            let least = if is_crowded || is_of_cache {
                 least
             } else {
                 (least * usual).isqrt()
@@ -225,6 +230,7 @@ impl Drawing {
             let is_own = self
                 .theme
                 .is_some_and(|of| of.thresholds.contains(threshold))
+                || is_of_cache && self.options.crowd.searches
                 || *threshold == Threshold::ScriptBytes && self.options.crowd.has(Habit::Library);
             if self.draw.percent(if is_own { 70 } else { share }) && !self.is_exact() {
                 let name = format!("{threshold:?}");
