@@ -127,6 +127,8 @@ fn doubts(plan: &Plan) -> Doubts {
         skew_ms: options.skew_ms,
         older_level: options.joined < options.groups,
         ttls_may_pause: options.previous_release,
+        limits_may_not_bind: options.previous_release
+            && options.previous_level < kv_redis::level::BINDING_LIMITS,
         joined: options.joined,
         has_usual_sizes: options.thresholds.is_empty(),
         timeout: super::cluster::redis_timeout(options),

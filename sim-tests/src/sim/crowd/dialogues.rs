@@ -40,10 +40,14 @@ const FLUSHES: [&str; 4] = [
 
 /// What the dialogues have in common whose databases others use too.
 const SHARES_DATABASES: &str = "select 1";
+/// What the dialogues have in common that need `maxmemory` to refuse writes.
+const NEEDS_LIMIT: &str = "OOM *";
 
 /// Holds dialogues as long as the crowd is busy.
 pub(super) async fn run(scene: Arc<Scene>) {
     let mut dialogues = shuffled();
+    // `hold_all` holds these too, once the upgrade is finished.
+    dialogues.retain(|one| !(scene.doubts.limits_may_not_bind && one.contains(NEEDS_LIMIT)));
     for number in (0..).take_while(|_| scene.is_busy()) {
         let dialogue = dialogues[number % dialogues.len()];
         let ended = hold(&scene, dialogue, &format!("talk{number}")).await;

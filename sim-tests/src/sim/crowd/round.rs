@@ -34,6 +34,8 @@ pub struct Doubts {
     pub older_level: bool,
     /// The cluster begins below level 6, where a TTL stands still during an outage.
     pub ttls_may_pause: bool,
+    /// The cluster begins below level 5, where `maxmemory` refuses no writes.
+    pub limits_may_not_bind: bool,
     /// The first so many groups have joined when the run begins.
     pub joined: u64,
     /// No threshold is lowered.
