@@ -183,7 +183,10 @@ fn seeds() -> Vec<Vec<u8>> {
         (level::CHANNEL, encode_versioned(&level::Request::Raise(3))),
         (users::wire::CHANNEL, encode_versioned(&replace)),
         (report::CHANNEL, encode_versioned(&report::Request::Quota)),
-        (backups::CHANNEL, encode_versioned(&backups::Request::Look)),
+        (
+            backups::CHANNEL,
+            encode_versioned(&backups::Request::Status),
+        ),
     ];
     calls.extend(requests().iter().map(|one| (api::CHANNEL, encode(one))));
     let calls = calls

@@ -62,7 +62,8 @@ fn seeds() -> Vec<Vec<u8>> {
         dump::file::put_key(
             &mut file,
             dialect,
-            (b"k", Some(5)),
+            b"k",
+            Some(5),
             &dump::write_collection(&timed),
         )
         .expect("a payload");

@@ -50,7 +50,7 @@ fn read(input: &[u8]) -> bool {
                 written: 0,
                 expired: 0,
             },
-            summary: Some(matches.summary().ok()?),
+            summary: Some(matches.summary(usize::MAX).ok()?),
             is_settled: true,
             loaded: vec![("k".into(), 1, request.load(&document).ok()?)],
         };
