@@ -387,7 +387,6 @@ impl Member {
         let (replica, shared) = (self.replica.clone(), self.shared.clone());
         let backups = BackupService::new(replica, shared, self.disk.clone());
         let capacity = kv_wire::capacity::Capacity::of(self.limits.large_memory);
-        // An eighth of `--memory`, of which the account has a quarter.
         let account = usage.account().limit();
         let ctrlers = Client::with_finder(&finder, Arc::new(Hello::server));
         let own_group = self.shared.clone();

@@ -162,6 +162,7 @@ impl Searcher {
             // A server may be both the coordinator of a search and one of its leaders.
             limit: readable.min(account.max(MIN_LIMIT)),
             entries: Entries::new(readable / 8),
+            // The caches get an eighth of `--memory`, of which the account has a quarter.
             caches: Caches::new(account / 2),
             selections: Semaphore::new(LONG_SCANS).into(),
             cursors: Cursors::default(),
